@@ -9,20 +9,11 @@ from typing import TypeVar
 import msgspec
 
 from shoal.model.assignment import Assignments, Difference, MeshPart, Payload
-from shoal.model.ids import TaskID
 
 NOTHING = Assignments()
 
 K = TypeVar("K")
 V = TypeVar("V")
-
-
-class Changes(msgspec.Struct, frozen=True, kw_only=True):
-    """Which tasks were added, changed and removed."""
-
-    added: tuple[TaskID, ...] = ()
-    changed: tuple[TaskID, ...] = ()
-    gone: tuple[TaskID, ...] = ()
 
 
 def merge(before: Assignments, difference: Difference, *, complete: bool) -> Assignments:
@@ -56,19 +47,6 @@ def merge(before: Assignments, difference: Difference, *, complete: bool) -> Ass
             {service.key: service for service in difference.services},
             difference.removed_services,
         ),
-    )
-
-
-def changes(before: Assignments, now: Assignments) -> Changes:
-    """Return which tasks differ between two sets of assignments."""
-    return Changes(
-        added=tuple(key for key in now.tasks if key not in before.tasks),
-        changed=tuple(
-            key
-            for key, task in now.tasks.items()
-            if key in before.tasks and before.tasks[key] != task
-        ),
-        gone=tuple(key for key in before.tasks if key not in now.tasks),
     )
 
 

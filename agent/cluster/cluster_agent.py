@@ -33,7 +33,7 @@ from shoal.model.errors import (
     PermissionDenied,
     Unavailable,
 )
-from shoal.model.ids import ClusterID, NodeID
+from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
 from shoal.model.shutdowns import MOVE_SECONDS, MachineReport
@@ -72,8 +72,6 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
     """This node's cluster state for `docker info`; `manager` is the connected one, or ""."""
 
     node_id: NodeID
-    cluster_id: ClusterID
-    role: str
     local_state: LocalState
     manager: str = ""
     manager_version: str = ""
@@ -158,11 +156,8 @@ class ClusterAgent:
 
     def state(self) -> NodeView:
         """Return the current state of this node's membership."""
-        identity = self._current.get()
         return NodeView(
-            node_id=identity.node_id,
-            cluster_id=identity.cluster_id,
-            role=self._worker.assignments.role,
+            node_id=self._current.get().node_id,
             local_state=self._local_state(),
             manager=self._current_manager,
             manager_version=self._session.manager_version if self._session else "",

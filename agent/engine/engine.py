@@ -372,8 +372,8 @@ class Engine:
             await self.lifecycle.stop(container)
             await self.lifecycle.remove(container, force=True)
 
-    async def wait(self, text: str, condition: str = "not-running") -> int:
-        return await self.lifecycle.wait(self.find(text), condition)
+    async def wait(self, text: str) -> int:
+        return await self.lifecycle.wait(self.find(text), "not-running")
 
     async def rename(self, text: str, name: str) -> None:
         """Rename a container, also in the DNS of its networks."""

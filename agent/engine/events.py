@@ -6,7 +6,6 @@ A subscriber that falls too far behind is disconnected, and can resubscribe.
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Mapping
-from datetime import datetime
 
 import msgspec
 
@@ -33,7 +32,6 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     action: str
     actor: str
     attributes: Mapping[str, str]
-    at: datetime
     nanos: int
 
     def to_wire(self) -> dict[str, object]:
@@ -101,7 +99,6 @@ class EventBus:
             action=action,
             actor=actor,
             attributes=dict(attributes or {}),
-            at=at,
             nanos=nanos,
         )
         self._past.append(event)

@@ -54,10 +54,6 @@ class ClusterEndpoints(Protocol):
         """Release an address. Idempotent."""
         ...
 
-    def held(self) -> Mapping[str, str]:
-        """Map task ids to the local containers that hold a cluster IP address."""
-        ...
-
 
 class LocalDNS(Protocol):
     """The DNS server for containers on this host's own networks."""

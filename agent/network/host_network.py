@@ -293,10 +293,6 @@ class HostNetwork:
         """Compare the kernel with the desired state and correct what differs."""
         await self._call(self._require_started().repair)
 
-    async def rules(self) -> str:
-        """Return our nftables table as text, for debugging and tests."""
-        return await self._call(self._require_started().port_publisher.list_rules)
-
     async def run(self) -> None:
         """Run the userland proxy, and repair the network on changes and every 30 s."""
         port_publisher = self._require_started().port_publisher

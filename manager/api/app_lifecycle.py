@@ -23,7 +23,6 @@ class LifecycleHandlers:
     """The handlers of `shoal.model.api.app_lifecycle`."""
 
     def __init__(self, backend: Backend) -> None:
-        self._backend = backend
         self._operations = backend.operations
         self._clock = backend.clock
         self._ask = backend.ask_agent

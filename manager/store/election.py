@@ -1,7 +1,7 @@
 """Elects the leader among the managers: the holder of one key that is attached to a lease.
 
 A former leader may not notice immediately that its lease has expired. So each leader write
-compares the create revision of the leader key, its *epoch* (`Election.fence`). This module
+compares the create revision of the leader key, its *epoch* (`Election.epoch`). This module
 watches the key, campaigns for it, steps down in time, and can remove a leader that seems dead.
 `manager.leader` runs it, does the leader's work, and checks that the leader still responds.
 
@@ -123,13 +123,6 @@ class Election:
     def leader(self) -> Leader | None:
         """Return the last known leader, which may be stale."""
         return self._leader
-
-    def fence(self) -> kv.CreateRevisionIs:
-        """Return the compare for the leader's writes. Raises `Unavailable` if not leading."""
-        epoch = self.epoch
-        if not epoch:
-            raise errors.Unavailable("this manager is not the leader", retry_after=1.0)
-        return kv.CreateRevisionIs(LEADER_KEY, epoch)
 
     def expect_voter(self) -> bool:
         """Give up the only voter's long lease for a while. Return whether that has happened.

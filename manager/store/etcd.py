@@ -41,7 +41,6 @@ _ANSWERS: dict[str, Any] = {
     "KV/Compact": rpc.CompactionResponse,
     "Lease/LeaseGrant": rpc.LeaseGrantResponse,
     "Lease/LeaseRevoke": rpc.LeaseRevokeResponse,
-    "Lease/LeaseTimeToLive": rpc.LeaseTimeToLiveResponse,
     "Cluster/MemberList": rpc.MemberListResponse,
     "Cluster/MemberAdd": rpc.MemberAddResponse,
     "Cluster/MemberPromote": rpc.MemberPromoteResponse,
@@ -105,7 +104,6 @@ class EtcdKV:
         *,
         revision: int = 0,
         limit: int = 0,
-        keys_only: bool = False,
         count_only: bool = False,
         serializable: bool = False,
     ) -> kv.RangeResult:
@@ -115,7 +113,6 @@ class EtcdKV:
             range_end=end,
             revision=revision,
             limit=limit,
-            keys_only=keys_only,
             count_only=count_only,
             serializable=serializable,
         )
@@ -139,11 +136,11 @@ class EtcdKV:
 
     @asynccontextmanager
     async def watch(
-        self, select: kv.Selector, *, start_revision: int, prev: bool = False
+        self, select: kv.Selector, *, start_revision: int
     ) -> AsyncIterator[kv.Watch]:
         key, end = messages.bounds(select)
         create = rpc.WatchCreateRequest(
-            key=key, range_end=end, start_revision=start_revision, prev_kv=prev, fragment=True
+            key=key, range_end=end, start_revision=start_revision, fragment=True
         )
         request = rpc.WatchRequest(create_request=create)
         with closing(await self._open("Watch/Watch", request)) as stream:
@@ -182,13 +179,6 @@ class EtcdKV:
 
     async def lease_revoke(self, lease: int) -> None:
         await self._mutate("Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=lease), lease=lease)
-
-    async def lease_time_to_live(self, lease: int) -> kv.LeaseState:
-        request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
-        answer = await self._call_repeatable("Lease/LeaseTimeToLive", request, lease=lease)
-        if not answer.grantedTTL:
-            raise kv.LeaseNotFound(lease)
-        return kv.LeaseState(max(answer.TTL, 0), answer.grantedTTL, tuple(sorted(answer.keys)))
 
     async def compact(self, revision: int) -> None:
         request = rpc.CompactionRequest(revision=revision, physical=True)
@@ -235,7 +225,6 @@ class EtcdKV:
         return kv.Status(
             member=answer.header.member_id,
             leader=answer.leader,
-            raft_term=answer.raftTerm,
             version=answer.version,
             db_size=answer.dbSize,
             db_size_in_use=answer.dbSizeInUse,

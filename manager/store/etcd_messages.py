@@ -58,7 +58,6 @@ def _fill_op(into: Any, op: kv.Op) -> None:
     else:
         get = into.request_range
         get.key, get.range_end = bounds(op.select)
-        get.keys_only, get.count_only = op.keys_only, op.count_only
 
 
 def response_of(response: Any) -> kv.Response:
@@ -89,18 +88,11 @@ def key_value(found: Any) -> kv.KeyValue:
 
 
 def event_of(event: Any) -> kv.Event:
-    prev = key_value(event.prev_kv) if event.HasField("prev_kv") else None
-    return kv.Event(key_value(event.kv), deleted=bool(event.type), prev=prev)
+    return kv.Event(key_value(event.kv), deleted=bool(event.type))
 
 
 def member_of(member: Any) -> kv.Member:
-    return kv.Member(
-        member.ID,
-        member.name,
-        tuple(member.peerURLs),
-        tuple(member.clientURLs),
-        member.isLearner,
-    )
+    return kv.Member(member.ID, member.name, tuple(member.peerURLs), member.isLearner)
 
 
 def full_members(messages: Iterable[str]) -> tuple[int, ...]:

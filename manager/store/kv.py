@@ -145,8 +145,6 @@ class Get(Struct, frozen=True, gc=False):
     """Read inside a transaction. It sees the writes of earlier operations."""
 
     select: Selector
-    keys_only: bool = False
-    count_only: bool = False
 
 
 Op = Put | DeleteRange | Get
@@ -189,11 +187,10 @@ class TxnResult(Struct, frozen=True, gc=False):
 
 
 class Event(Struct, frozen=True, gc=False):
-    """A key was written or deleted. `prev` is its previous state, if requested."""
+    """A key was written or deleted."""
 
     kv: KeyValue
     deleted: bool = False
-    prev: KeyValue | None = None
 
 
 class WatchResponse(Struct, frozen=True, gc=False):
@@ -215,14 +212,6 @@ class Lease(Struct, frozen=True, gc=False):
     ttl: int
 
 
-class LeaseState(Struct, frozen=True, gc=False):
-    """A lease's remaining and granted seconds, and its keys."""
-
-    remaining: int
-    granted: int
-    keys: tuple[bytes, ...]
-
-
 class Status(Struct, frozen=True, gc=False):
     """The status of the responding etcd member.
 
@@ -233,7 +222,6 @@ class Status(Struct, frozen=True, gc=False):
 
     member: int
     leader: int
-    raft_term: int
     version: str
     db_size: int
     db_size_in_use: int
@@ -247,7 +235,6 @@ class Member(Struct, frozen=True, gc=False):
     id: int
     name: str
     peer_urls: tuple[str, ...]
-    client_urls: tuple[str, ...]
     is_learner: bool = False
 
 
@@ -288,7 +275,6 @@ class KV(Protocol):
         *,
         revision: int = 0,
         limit: int = 0,
-        keys_only: bool = False,
         count_only: bool = False,
         serializable: bool = False,
     ) -> RangeResult:
@@ -298,7 +284,6 @@ class KV(Protocol):
             select: the keys.
             revision: read the state at this earlier revision.
             limit: the largest number of keys; 0 means all.
-            keys_only: leave out the values.
             count_only: only count the keys.
             serializable: read only from this member. This works without a quorum, but may be
                 stale.
@@ -318,7 +303,7 @@ class KV(Protocol):
         ...
 
     def watch(
-        self, select: Selector, *, start_revision: int, prev: bool = False
+        self, select: Selector, *, start_revision: int
     ) -> AbstractAsyncContextManager[Watch]:
         """Watch the selected keys for changes from `start_revision` (at least 1) on.
 
@@ -342,10 +327,6 @@ class KV(Protocol):
 
     async def lease_revoke(self, lease: int) -> None:
         """Revoke a lease and delete its keys, at one revision."""
-        ...
-
-    async def lease_time_to_live(self, lease: int) -> LeaseState:
-        """Return a lease's remaining TTL and its keys."""
         ...
 
     async def compact(self, revision: int) -> None:

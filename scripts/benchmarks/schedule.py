@@ -7,12 +7,12 @@ from typing import Any
 from manager.orchestration.scheduler import schedule as scheduler
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, NodeSession, Service, Task, TaskStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.states import NodeState, TaskState
+from tests.doubles.seeded_ids import SeededIds
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 PER_SERVICE = 100

@@ -1,6 +1,5 @@
-"""Random IDs, and random bytes for keys and tokens; seeded IDs for simulation and tests."""
+"""Random IDs, and random bytes for keys and tokens."""
 
-import random
 import secrets
 
 from shoal.model.ids import ID_BITS, id_from_bits
@@ -11,16 +10,6 @@ class SystemIds:
 
     def new(self) -> str:
         return id_from_bits(secrets.randbits(ID_BITS))
-
-
-class SeededIds:
-    """IDs that are the same for the same seed; an `IdSource` for simulation and tests."""
-
-    def __init__(self, seed: int) -> None:
-        self._random = random.Random(seed)  # noqa: S311 - reproducible on purpose
-
-    def new(self) -> str:
-        return id_from_bits(self._random.getrandbits(ID_BITS))
 
 
 def new_hex_id() -> str:

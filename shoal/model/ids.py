@@ -14,7 +14,6 @@ NetworkID = NewType("NetworkID", str)
 SecretID = NewType("SecretID", str)
 ConfigID = NewType("ConfigID", str)
 ClusterID = NewType("ClusterID", str)
-ContainerID = NewType("ContainerID", str)
 
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 ID_LENGTH = 25

@@ -8,8 +8,6 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 from itertools import pairwise
 
-from msgspec.structs import replace
-
 from manager.store import kv
 from shoal.model import errors
 
@@ -36,7 +34,6 @@ class Mvcc:
         *,
         revision: int = 0,
         limit: int = 0,
-        keys_only: bool = False,
         count_only: bool = False,
     ) -> kv.RangeResult:
         """Read at a revision; 0 means the current one."""
@@ -54,12 +51,10 @@ class Mvcc:
             return kv.RangeResult(self._current_revision(), (), count)
         if limit:
             found = found[:limit]
-        if keys_only:
-            found = [replace(entry, value=b"") for entry in found]
         return kv.RangeResult(self._current_revision(), tuple(found), count, len(found) < count)
 
     def events_at(self, revision: int) -> tuple[kv.Event, ...]:
-        """Return a revision's events in order, each with the key's previous value."""
+        """Return a revision's events in order."""
         return self._log.get(revision, ())
 
     def _current_revision(self) -> int:
@@ -126,8 +121,8 @@ class Mvcc:
                 return kv.Written()
             case kv.DeleteRange(select):
                 return kv.Deleted(self._delete(kv.as_span(select)))
-            case kv.Get(select, keys_only, count_only):
-                return self.range(select, keys_only=keys_only, count_only=count_only)
+            case kv.Get(select):
+                return self.range(select)
 
     def _put(self, key: bytes, value: bytes, lease: int) -> None:
         revision = self.revision + 1
@@ -144,7 +139,7 @@ class Mvcc:
             self._leases[prev.lease].pop(key, None)
         if lease:
             self._leases[lease][key] = None
-        self._record(kv.Event(entry, prev=prev))
+        self._record(kv.Event(entry))
 
     def _delete(self, span: kv.Span) -> int:
         revision = self.revision + 1
@@ -153,7 +148,7 @@ class Mvcc:
             if prev.lease:
                 self._leases[prev.lease].pop(prev.key, None)
             gone = kv.KeyValue(prev.key, b"", 0, revision, 0)
-            self._record(kv.Event(gone, deleted=True, prev=prev))
+            self._record(kv.Event(gone, deleted=True))
         return len(found)
 
     def _record(self, event: kv.Event) -> None:

@@ -29,7 +29,7 @@ class FixedPatience:
 
 
 def set_voters(etcd: SimulatedEtcd, count: int) -> None:
-    etcd.members = {n: Member(n, f"m{n}", (f"http://m{n}",), ()) for n in range(1, count + 1)}
+    etcd.members = {n: Member(n, f"m{n}", (f"http://m{n}",)) for n in range(1, count + 1)}
 
 
 def etcd_of_three() -> SimulatedEtcd:

@@ -66,6 +66,11 @@ class _Lease(Struct):
     timer: asyncio.TimerHandle | None = None
 
 
+class LeaseSeconds(Struct, frozen=True):
+    remaining: int
+    granted: int
+
+
 class SimulatedEtcd:
     """A simulated etcd cluster: shared state, members, and leases on the event loop's clock.
 
@@ -86,9 +91,8 @@ class SimulatedEtcd:
         self.state = Mvcc(max_txn_ops=max_txn_ops)
         self.files = QuotaFiles(quota)
         self.watches: list[SimulatedWatch] = []
-        self.members = {1: kv.Member(1, "m1", ("http://m1:2384",), ("unix://m1",))}
+        self.members = {1: kv.Member(1, "m1", ("http://m1:2384",))}
         self.learner_ready = True
-        self.raft_term = 2
         self._quorum = True
         self._leader = 1
         self._leases: dict[int, _Lease] = {}
@@ -105,7 +109,6 @@ class SimulatedEtcd:
     @quorum.setter
     def quorum(self, there: bool) -> None:
         self._quorum = there
-        self.raft_term += there
         for number, lease in self._leases.items():
             if lease.timer is not None:
                 lease.timer.cancel()
@@ -162,10 +165,9 @@ class SimulatedEtcd:
         self._lease(number)
         self._end_lease(number)
 
-    def lease_time_to_live(self, number: int) -> kv.LeaseState:
+    def lease_time_to_live(self, number: int) -> LeaseSeconds:
         lease = self._lease(number)
-        remaining = max(int(lease.ends - monotonic()), 0)
-        return kv.LeaseState(remaining, lease.granted, self.state.lease_keys(number))
+        return LeaseSeconds(max(int(lease.ends - monotonic()), 0), lease.granted)
 
     def compact(self, revision: int) -> None:
         self.state.compact(revision)
@@ -191,7 +193,7 @@ class SimulatedEtcd:
         if any(member.is_learner for member in self.members.values()):
             raise errors.FailedPrecondition("the store says: too many learner members")
         number = max(self.members) + 1
-        member = kv.Member(number, "", peer_urls, (), is_learner=True)
+        member = kv.Member(number, "", peer_urls, is_learner=True)
         self.members[number] = member
         return member
 
@@ -268,7 +270,6 @@ class SimulatedKV:
         *,
         revision: int = 0,
         limit: int = 0,
-        keys_only: bool = False,
         count_only: bool = False,
         serializable: bool = False,
     ) -> kv.RangeResult:
@@ -281,7 +282,6 @@ class SimulatedKV:
                 select,
                 revision=revision or past,
                 limit=limit,
-                keys_only=keys_only,
                 count_only=count_only,
             )
             return replace(found, revision=past) if past else found
@@ -300,12 +300,12 @@ class SimulatedKV:
 
     @asynccontextmanager
     async def watch(
-        self, select: kv.Selector, *, start_revision: int, prev: bool = False
+        self, select: kv.Selector, *, start_revision: int
     ) -> AsyncIterator[kv.Watch]:
         if select == b"":
             raise errors.InvalidArgument("the store says: key is not provided")
         await self._call(lambda: None)
-        watch = SimulatedWatch(self._server, self, kv.as_span(select), start_revision, prev)
+        watch = SimulatedWatch(self._server, self, kv.as_span(select), start_revision)
         self._server.watches.append(watch)
         try:
             yield watch
@@ -320,9 +320,6 @@ class SimulatedKV:
 
     async def lease_revoke(self, lease: int) -> None:
         await self._mutate(lambda: self._server.lease_revoke(lease))
-
-    async def lease_time_to_live(self, lease: int) -> kv.LeaseState:
-        return await self._call(lambda: self._server.lease_time_to_live(lease))
 
     async def compact(self, revision: int) -> None:
         await self._mutate(lambda: self._server.compact(revision))
@@ -355,7 +352,6 @@ class SimulatedKV:
             return kv.Status(
                 member=self.member,
                 leader=server.leader if server.quorum else 0,
-                raft_term=server.raft_term,
                 version="3.6.0",
                 db_size=server.files.size(self.member),
                 db_size_in_use=server.files.data,
@@ -431,14 +427,13 @@ class SimulatedWatch:
     """A watch that reads the server's event log from its own revision."""
 
     def __init__(
-        self, server: SimulatedEtcd, client: SimulatedKV, span: kv.Span, start: int, prev: bool
+        self, server: SimulatedEtcd, client: SimulatedKV, span: kv.Span, start: int
     ) -> None:
         self._server = server
         self._client = client
         self._span = span
         self._next = start
         self._reached = start - 1
-        self._prev = prev
         self._woken = asyncio.Event()
 
     def wake(self) -> None:
@@ -476,7 +471,7 @@ class SimulatedWatch:
         batch = server.rng.randint(1, WATCH_BATCH) if lag else WATCH_BATCH
         end = min(server.state.revision + 1, self._next + batch)
         events = tuple(
-            event if self._prev else replace(event, prev=None)
+            event
             for revision in range(self._next, end)
             for event in server.state.events_at(revision)
             if self._span.contains(event.kv.key)

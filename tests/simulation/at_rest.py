@@ -16,12 +16,12 @@ from manager.ingress.delivery import IngressDelivery
 from manager.mesh.topology import Topologies
 from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
-from shoal.common.random_values import SeededIds
 from shoal.model.assignment import AssignedVolumes
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Object, Task
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState, UpdateState
+from tests.doubles.seeded_ids import SeededIds
 from tests.simulation.finished_updates import outdated_tasks
 from tests.simulation.hosts import Host
 from tests.simulation.jobs import unfinished

@@ -20,9 +20,9 @@ from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.wiring import ManagerParts
-from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
 from tests.doubles.environment import OutsideServices
+from tests.doubles.seeded_ids import SeededIds
 from tests.simulation.components import Components
 from tests.simulation.network import Network
 from tests.simulation.store import ManagersKV

@@ -18,11 +18,11 @@ import manager
 from manager.dispatcher import collected_wakes
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Group, Update
 from shoal.model.ids import NodeID
 from shoal.model.spec.task import Placement
 from tests.builders import make_spec
+from tests.doubles.seeded_ids import SeededIds
 from tests.simulation import truth
 from tests.simulation.components import REAL
 from tests.simulation.scripted import until

@@ -18,7 +18,6 @@ from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
 from manager.store.kv import Member
 from manager.store.memory import Memory
-from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Assignments, ManagerAddress, Stamp
 from shoal.model.changes import Create, Group
 from shoal.model.errors import Unavailable
@@ -27,6 +26,7 @@ from shoal.model.objects import Cluster, ManagerInfo, Network, Node
 from shoal.model.states import NodeRole
 from tests.doubles.environment import OutsideServices
 from tests.doubles.fake_controller import ContainerEvent
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults
 from tests.polling import until
 from tests.simulation.administrator import administer
@@ -353,7 +353,7 @@ class World:
         ingress = ingress_network(NetworkID("ingress"), cluster, BEGIN)
         objects: tuple[Cluster | Node | Network, ...] = (cluster, ingress, *nodes)
         self.etcd.members = {
-            number: Member(number, node, (f"http://{node}",), (f"unix://{node}",))
+            number: Member(number, node, (f"http://{node}",))
             for number, node in enumerate(self.manager_nodes, 1)
         }
         await self._create(objects, "founded")

@@ -25,7 +25,6 @@ from agent.build.builder.cache_pruning import (
     CacheUsage,
     PruneRules,
     caches_to_remove,
-    matches,
 )
 from agent.disk import state_files
 from agent.disk.tree_sizes import TreeSizes
@@ -211,8 +210,8 @@ class CacheMounts:
         self._caches[name] = cache
         return cache
 
-    async def usage(self, filters: Sequence[str] = ()) -> list[CacheUsage]:
-        """Return the caches that match the filters, with their sizes."""
+    async def usage(self) -> list[CacheUsage]:
+        """Return the caches with their sizes."""
         found = []
         for name, cache in tuple(self._caches.items()):
             size = await self._sizes.of(cache.files)
@@ -227,8 +226,7 @@ class CacheMounts:
                 in_use=cache.users > 0,
                 kind=record.kind,
             )
-            if matches(usage, filters):
-                found.append(usage)
+            found.append(usage)
         return found
 
     async def prune(self, rules: PruneRules) -> list[CacheUsage]:

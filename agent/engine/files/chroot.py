@@ -31,15 +31,9 @@ class Outcome(msgspec.Struct):
 OutcomeT = TypeVar("OutcomeT", bound=Outcome)
 
 
-async def run(
-    program: Path,
-    request: Mapping[str, Any],
-    *,
-    descriptors: Sequence[int] = (),
-    stdin: int = asyncio.subprocess.DEVNULL,
-) -> None:
+async def run(program: Path, request: Mapping[str, Any], *, stdin: int) -> None:
     """Run a helper program, kill it if cancelled, and raise its error as a ClusterError."""
-    async with start(program, request, descriptors=descriptors, stdin=stdin) as process:
+    async with start(program, request, stdin=stdin) as process:
         _, stderr = await process.communicate()
     parse_outcome(stderr, Outcome, program.stem)
 

@@ -4,13 +4,13 @@ import asyncio
 import contextlib
 import socket
 import struct
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
 
+from agent.mesh.device import MeshDevice
 from agent.mesh.paths.candidates import host_of, is_address, is_usable, relay_of
 from agent.mesh.paths.decider import PathDecider, Reading
 from agent.mesh.paths.echoes import EchoSocket
@@ -19,7 +19,6 @@ from agent.mesh.paths.mtu_probe import measure_mtus
 from agent.mesh.paths.peer_path import Write
 from agent.mesh.paths.reporting import Reporter
 from agent.mesh.relay_blocks import RelayBlocks
-from agent.network.encryption.wireguard import DeviceState
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import SystemClock, monotonic
@@ -38,18 +37,6 @@ _SEARCH_ADDRESS_SECONDS = 5.0
 _CLOCK = SystemClock()
 
 
-class Device(Protocol):
-    """The mesh's WireGuard device. All calls block."""
-
-    name: str
-
-    def state(self) -> DeviceState: ...
-
-    def set_endpoints(self, endpoints: Mapping[str, str], reset: Collection[str]) -> None: ...
-
-    def set_relay_blocks(self, blocks: RelayBlocks) -> None: ...
-
-
 class PathKeeper:
     """Keeps a path to every peer. A keeper runs once, and on one device.
 
@@ -60,7 +47,7 @@ class PathKeeper:
 
     def __init__(
         self,
-        device: Device,
+        device: MeshDevice,
         membership: MeshMembership,
         remembered: Mapping[str, str],
         *,

@@ -276,10 +276,6 @@ class PortPublisher:
         family = socket.AF_INET6 if ":" in target[0] else socket.AF_INET
         return open_socket(requested.protocol, family), target
 
-    def list_rules(self) -> str:
-        """Return our table as nftables shows it."""
-        return self._nft.listing(self._names.table)
-
     def destroy(self) -> None:
         """Delete the table and release all ports."""
         self._reserved.close()

@@ -76,9 +76,7 @@ class SettingsRollouts:
 
     def _rollout(self, intent: ChangeSettings, options: SettingsChange) -> SettingsRollout:
         backend = self._backend
-        return SettingsRollout(
-            backend.operations, backend.clock, self._deployer, intent, options
-        )
+        return SettingsRollout(backend.operations, self._deployer, intent, options)
 
 
 async def lasting_stream(

@@ -15,7 +15,6 @@ from manager.apps.status.app import app_status
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.clock import Clock
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.changes import Change, Group
@@ -32,14 +31,12 @@ class SettingsRollout:
     def __init__(
         self,
         operations: Operations,
-        clock: Clock,
         deployer: Deployer,
         intent: ChangeSettings,
         options: SettingsChange,
     ) -> None:
         self._operations = operations
         self._view = operations.memory
-        self._clock = clock
         self._deployer = deployer
         self._app = intent.app.name
         self._intent = intent

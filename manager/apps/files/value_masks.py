@@ -31,7 +31,7 @@ class ValueMasks(Struct, frozen=True):
     other: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     def text(self, specs: Iterable[ServiceSpec]) -> str:
-        """Like `compose_text`."""
+        """Generate the masked Compose file of one app's specs."""
         return with_references(document_text(self.masked((), compose_document(specs))))
 
     def masked(self, place: tuple[str, ...], value: Any) -> Any:

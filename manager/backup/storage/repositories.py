@@ -179,8 +179,8 @@ class Repositories:
                 found.append(apps)
         return found
 
-    def _repository(self, volume: str, passphrase: str = "") -> Repository:
-        return self._of_files(RepositoryFiles(self._storage, volume), passphrase)
+    def _repository(self, volume: str) -> Repository:
+        return self._of_files(RepositoryFiles(self._storage, volume))
 
     def _of_files(self, files: RepositoryFiles, passphrase: str = "") -> Repository:
         location = f"{self._location}/{files.folder}"

@@ -199,10 +199,6 @@ class Repository:
         """Note the bytes that a snapshot holds; restic does so only since version 0.17."""
         await self._files.write_snapshot_size(snapshot_id, size)
 
-    async def size(self) -> int:
-        """Return the bytes that the repository takes in the storage."""
-        return sum((await self._files.all_sizes()).values())
-
     async def forget(self, snapshots: Iterable[Snapshot]) -> None:
         """Delete snapshots, such as the `expired` ones. `prune` frees their space."""
         for snapshot in snapshots:

@@ -3,7 +3,7 @@
 A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 
@@ -37,9 +37,6 @@ from shoal.model.volume_jobs import (
     Tested,
 )
 from shoal.model.volumes.snapshot_content import SnapshotContent
-
-Progress = Callable[[str], None]
-"""Is called with each new step of a job, such as `loading the dump`."""
 
 _SWAP_SECONDS = 600.0
 
@@ -84,7 +81,6 @@ class NodeJobs:
         tags: Mapping[str, str],
         *,
         as_files: bool = False,
-        progress: Progress = lambda _: None,
     ) -> BackedUp:
         """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
 
@@ -96,7 +92,7 @@ class NodeJobs:
             AsyncExitStack() as request,
         ):
             job = BackupJob(volume=volume, access=access, tags=tags, sources=sources)
-            result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job, progress)
+            result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
         if (done := result.backed_up) is None:
             raise Unavailable(f"node {self._name(node)} reported no snapshot")
         await repository.record_size(done.snapshot, done.size)
@@ -112,7 +108,6 @@ class NodeJobs:
         tags: Mapping[str, str],
         *,
         labels: Mapping[str, str],
-        progress: Progress = lambda _: None,
     ) -> AsyncIterator[StagedRestore]:
         """Restore a snapshot beside a volume, whose services may keep running meanwhile.
 
@@ -126,7 +121,6 @@ class NodeJobs:
             snapshot: the snapshot's full ID.
             tags: the snapshot's tags.
             labels: for the volume, if it has to be created.
-            progress: is told the steps.
         """
         content, loader = SnapshotContent.of(tags), None
         if content.format is not None:
@@ -141,7 +135,7 @@ class NodeJobs:
                     format=content.format,
                     loader=loader,
                 )
-                result = await self._run(request, node, shoal_routes.JOB_STAGE, job, progress)
+                result = await self._run(request, node, shoal_routes.JOB_STAGE, job)
             if result.staged is None:
                 raise Unavailable(f"node {self._name(node)} reported no restored files")
             client = agent_client(self._agents, node)
@@ -185,7 +179,7 @@ class NodeJobs:
             job = RestoreTestJob(
                 restore=restore, size=snapshot.size or 0, writers=tuple(servers.values())
             )
-            result = await self._run(request, node, shoal_routes.JOB_TEST, job, lambda _: None)
+            result = await self._run(request, node, shoal_routes.JOB_TEST, job)
         if result.tested is None:
             raise Unavailable(f"node {self._name(node)} reported no result")
         return result.tested
@@ -196,21 +190,17 @@ class NodeJobs:
         node: NodeID,
         route: Route,
         job: BackupJob | RestoreJob | RestoreTestJob,
-        progress: Progress,
     ) -> JobEvent:
         """Return a job's result; its request stays open until `stack` closes."""
         too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
         if route is shoal_routes.JOB_TEST:
             too_old = "a Shoal older than 0.4, which has no restore tests"
         events = job_events(self._agents, self._node(node), route, job, JobEvent, too_old)
-        step = ""
         async for event in await stack.enter_async_context(aclosing(events)):
             if event.error:
                 raise FailedPrecondition(event.error)
             if event.backed_up or event.staged or event.tested:
                 return event
-            if event.step != step:
-                progress(step := event.step)
         raise Unavailable(f"node {self._name(node)} ended the job without a result")
 
     def _secrets(self) -> DecryptedSecrets:

@@ -16,7 +16,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.logs.options import is_log_plugin
 from shoal.model.node_platforms import platform_name, platform_of, supports
-from shoal.model.objects import Node, NodeDescription
+from shoal.model.objects import Node
 from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of
 from shoal.model.spec.service import ServiceSpec
@@ -24,7 +24,6 @@ from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState
 from shoal.model.stored_causes import StoredCause, Why
 
-_NO_DESCRIPTION = NodeDescription()
 _NO_PLACEMENT = Placement()
 
 

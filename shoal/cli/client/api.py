@@ -31,15 +31,15 @@ class UnknownRoute(NotFound):
 class Client:
     """The API of one host. Paths are not percent-encoded; a body is bytes, chunks or JSON.
 
+    `socket` is a local unix socket that connects to it.
+
     Attributes:
         url: the host's URL as the user gave it.
-        socket: a local unix socket that connects to it.
         headers: sent with each request.
     """
 
     def __init__(self, url: str, socket: str) -> None:
         self.url = url
-        self.socket = socket
         self.headers: dict[str, str] = {}
         self._client = UnixClient(url, Path(socket), self.headers.items, wait_seconds=0)
 

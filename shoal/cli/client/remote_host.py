@@ -76,19 +76,13 @@ class RemoteHost:
         return self._login.address
 
     async def run(
-        self,
-        argv: Sequence[str],
-        *,
-        stdin: Input = b"",
-        as_root: bool = False,
-        on_line: Callable[[str], None] | None = None,
+        self, argv: Sequence[str], *, stdin: Input = b"", as_root: bool = False
     ) -> str:
         """Run a program in `/` and return its output. Raise with its errors if it fails.
 
-        `stdin` can be a local file or chunks, which are streamed. `on_line` gets each line of
-        standard output as it arrives.
+        `stdin` can be a local file or chunks, which are streamed.
         """
-        finished = await self.attempt(argv, stdin=stdin, as_root=as_root, on_line=on_line)
+        finished = await self.attempt(argv, stdin=stdin, as_root=as_root)
         self._check(argv, finished)
         return finished.output.decode(errors="replace")
 
@@ -100,7 +94,10 @@ class RemoteHost:
         as_root: bool = False,
         on_line: Callable[[str], None] | None = None,
     ) -> Finished:
-        """Like `run`, but return the exit status. Only a lost connection raises."""
+        """Like `run`, but return the exit status. Only a lost connection raises.
+
+        `on_line` gets each line of standard output as it arrives.
+        """
         output, reported = bytearray(), 0
 
         def receive(data: bytes) -> None:

@@ -22,15 +22,13 @@ part kernel; uname -s
 part machine; uname -m
 part architecture; dpkg --print-architecture
 part hostname; uname -n
-part os; (. /etc/os-release; printf '%s\n' "id=$ID" "like=$ID_LIKE" "version=$VERSION_ID" \
-  "name=$PRETTY_NAME")
+part os; (. /etc/os-release; printf '%s\n' "id=$ID" "version=$VERSION_ID" "name=$PRETTY_NAME")
 part apt; has apt-get && echo yes
 part systemd; [ -d /run/systemd/system ] && echo yes
 part controllers; cat /sys/fs/cgroup/cgroup.controllers
 part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
 part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
 part version; shoal --version
-part package; dpkg-query -W -f '${db:Status-Status} ${Version}' shoal
 # While the agent keeps crashing, the socket answers with an error, or before 0.5 not at all.
 part running; timeout 20 shoal dial-stdio ${1:+"$1"} && echo yes
 part problems; grep -h '' "$(dirname "${1:-/run/shoal/docker.sock}")"/problems/*.json
@@ -51,14 +49,13 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     Attributes:
         kernel: `Linux`.
         architecture: in Debian's words: `amd64`, `arm64`.
-        os_id: `ID` of /etc/os-release, such as `debian`; `os_like` is `ID_LIKE`.
+        os_id: `ID` of /etc/os-release, such as `debian`.
         os_version: `VERSION_ID`, such as `13` or `24.04`; empty on Debian testing.
         lacks_memory_controller: cgroup v2 has none, as on Raspberry Pi OS by default.
         identity: differs between hosts, also between clones of one image.
         clock_ahead: seconds by which its clock is ahead of this machine's.
         free_bytes: on the file system of /var/lib/shoal; None if unknown.
         shoal_version: of the `shoal` on root's PATH; empty if there is none.
-        package_version: of the Debian package `shoal`, if that is completely installed.
         is_running: Shoal's agent accepts connections, and there is no `crash`.
         crash: the cause, if its agent or its manager keeps crashing.
         has_node_identity: its state directory has the certificate of a cluster's node.
@@ -72,7 +69,6 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     kernel: str = "Linux"
     architecture: str = ""
     os_id: str = ""
-    os_like: tuple[str, ...] = ()
     os_version: str = ""
     os_name: str = ""
     has_apt: bool = False
@@ -82,7 +78,6 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     clock_ahead: float = 0
     free_bytes: int | None = None
     shoal_version: str = ""
-    package_version: str = ""
     is_running: bool = False
     crash: str = ""
     has_node_identity: bool = False
@@ -106,7 +101,6 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         return printable(parts.get(name, ""))
 
     system = dict(row.partition("=")[::2] for row in parts.get("os", "").splitlines())
-    status, _, package_version = line("package").partition(" ")
     disk = parts.get("disk", "").rpartition("\n")[2].split()[3:4]
     controllers = line("controllers").split()
     crash = _crash(parts.get("problems", ""))
@@ -117,7 +111,6 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         architecture=line("architecture")
         or _ARCHITECTURES.get(line("machine"), line("machine")),
         os_id=printable(system.get("id", "")),
-        os_like=tuple(system.get("like", "").split()),
         os_version=printable(system.get("version", "")),
         os_name=printable(system.get("name", "")),
         has_apt=bool(line("apt")),
@@ -127,7 +120,6 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         clock_ahead=clock_ahead,
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
         shoal_version=line("version").removeprefix("shoal "),
-        package_version=package_version if status == "installed" else "",
         is_running=answers and not crash,
         crash=crash,
         has_node_identity=bool(line("node")),

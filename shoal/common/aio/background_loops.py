@@ -22,19 +22,6 @@ _log = structlog.get_logger(__name__)
 T = TypeVar("T")
 
 
-class LoopFailure(Struct, frozen=True, kw_only=True):
-    """One failed run of a supervised loop. `error` is None if the loop returned."""
-
-    name: str
-    error: Exception | None
-    in_a_row: int
-    delay: float
-
-
-ReportFailure = Callable[[LoopFailure], None]
-"""Called after each failed run, for example to count them; must not block or raise."""
-
-
 class RestartPolicy(Struct, frozen=True, kw_only=True):
     """How a loop is restarted.
 
@@ -54,9 +41,8 @@ DEFAULT_RESTART_POLICY = RestartPolicy()
 class LoopSupervisor:
     """Restarts loops that fail or return."""
 
-    def __init__(self, rng: random.Random, report: ReportFailure | None = None) -> None:
+    def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self._report = report
 
     async def keep_running(
         self,
@@ -77,28 +63,23 @@ class LoopSupervisor:
                 delays = policy.backoff.delays(self._rng)
                 in_a_row = 0
             in_a_row += 1
-            failure = LoopFailure(name=name, error=error, in_a_row=in_a_row, delay=next(delays))
-            self._report_failure(failure)
+            delay = next(delays)
+            if error is None:
+                _log.warning("loop ended", loop=name, restart_in=delay)
+            else:
+                _log.error(
+                    "loop failed",
+                    loop=name,
+                    restart_in=delay,
+                    in_a_row=in_a_row,
+                    exc_info=error,
+                )
             if policy.give_up_after is not None and in_a_row >= policy.give_up_after:
                 raise Unavailable(
                     f"{name} failed {in_a_row} times in a row"
                     + (f", last with: {error}" if error is not None else "")
                 ) from error
-            await asyncio.sleep(failure.delay)
-
-    def _report_failure(self, failure: LoopFailure) -> None:
-        if failure.error is None:
-            _log.warning("loop ended", loop=failure.name, restart_in=failure.delay)
-        else:
-            _log.error(
-                "loop failed",
-                loop=failure.name,
-                restart_in=failure.delay,
-                in_a_row=failure.in_a_row,
-                exc_info=failure.error,
-            )
-        if self._report is not None:
-            self._report(failure)
+            await asyncio.sleep(delay)
 
 
 async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:

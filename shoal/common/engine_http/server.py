@@ -102,9 +102,9 @@ class EngineServer:
         """Listen on a unix socket, replacing a stale socket file."""
         await self.serve_socket(bind_unix(path, mode=mode))
 
-    async def serve_socket(self, bound: socket.socket, guard: Guard | None = None) -> None:
+    async def serve_socket(self, bound: socket.socket) -> None:
         """Listen on a socket that is already bound."""
-        await web.SockSite(await self._runner(guard), bound, backlog=_BACKLOG).start()
+        await web.SockSite(await self._runner(None), bound, backlog=_BACKLOG).start()
         self._sockets.append(bound)
 
     async def protocol_factory(self) -> web.Server:

@@ -70,17 +70,15 @@ class DamagedFiles:
         effect: str,
         remedies: Sequence[Remedy] = (),
         severity: Severity = Severity.WARNING,
-        *,
-        whole: Path | None = None,
     ) -> bool:
-        """Move the file, or the directory `whole` around it, to `<state>/damaged`.
+        """Move the file to `<state>/damaged`.
 
         The report survives reboots, until the file is `repaired` or users delete what was set
         aside. If the disk refuses the move, this reports the file in place and returns False.
         A file that is missing gets the same lasting report.
         """
         problem = self._problem(damage, effect, remedies, severity)
-        directory, source = self._directory_for(damage.path), whole or damage.path
+        directory, source = self._directory_for(damage.path), damage.path
         names = (source.name + (f".{count}" if count else "") for count in itertools.count())
         target = next(directory / n for n in names if not os.path.lexists(directory / n))
         exists = os.path.lexists(source)

@@ -61,13 +61,8 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
         return super().represent_data(data)
 
 
-def compose_text(specs: Iterable[ServiceSpec]) -> str:
-    """Generate a Compose file from one app's specs; networks must be given by name."""
-    return document_text(compose_document(specs))
-
-
 def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
-    """Return the sections of the Compose file as a mutable mapping."""
+    """Return the sections of one app's Compose file; networks must be given by name."""
     sections: dict[str, dict[str, Any]] = {
         key: {} for key in ("services", "networks", "volumes", "secrets", "configs")
     }

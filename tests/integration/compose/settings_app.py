@@ -80,7 +80,6 @@ class SettingsApp:
 
         rollout = SettingsRollout(
             self.operations,
-            self.clock,
             self.deployer,
             checked.intent(APP, SECRET if is_secret else VARIABLE),
             request,

@@ -141,9 +141,7 @@ class Reviews:
         checked = await (requests.of_secrets if is_secret else requests.of_variables)(request)
         intent = checked.intent(app, SECRET if is_secret else VARIABLE)
         await asyncio.sleep(1)
-        rollout = SettingsRollout(
-            self.app.operations, self.app.clock, self.app.deployer, intent, request
-        )
+        rollout = SettingsRollout(self.app.operations, self.app.deployer, intent, request)
         await rollout.begin()
         await rollout.run(lambda _: asyncio.sleep(0))
 

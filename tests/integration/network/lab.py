@@ -20,6 +20,7 @@ from agent.network.desired_state import (
     Peer,
 )
 from agent.network.host_network import HostNetwork
+from agent.network.link_plan import KernelNames
 
 OUTSIDE = "o"
 ADDRESSES = {"a": "10.99.0.1", "b": "10.99.0.2", "c": "10.99.0.3", OUTSIDE: "10.99.0.9"}
@@ -104,6 +105,11 @@ def cut_off(host: str) -> Iterator[None]:
 
 def network(host: str) -> HostNetwork:
     return HostNetwork(prefix=f"t{host}", local_subnet=LOCAL, namespace=namespace(host))
+
+
+def listed_rules(host: str) -> str:
+    """Return the nftables table of `network(host)`."""
+    return in_host(host, "nft", "list", "table", "inet", KernelNames(f"t{host}").table)
 
 
 def gateway_network(host: str) -> GatewayNetwork:

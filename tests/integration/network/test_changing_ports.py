@@ -19,6 +19,7 @@ from tests.integration.network.lab import (
     connect,
     gateway_network,
     ingress,
+    listed_rules,
     namespace,
     network,
     publish,
@@ -120,5 +121,5 @@ async def test_rule_update_size_is_independent_of_the_number_of_ports(
     few, many = await changed(10), await changed(500)
     assert few == many
     assert len(few) == 19
-    rules = await networks["a"].rules()
+    rules = listed_rules("a")
     assert rules.count(f"{protocol} . 10499 : 10.98.2.") == 5

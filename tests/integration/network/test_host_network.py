@@ -25,6 +25,7 @@ from tests.integration.network.lab import (
     in_host,
     ingress,
     inside,
+    listed_rules,
     namespace,
     serving,
     set_bridge_filter,
@@ -81,9 +82,9 @@ async def test_the_ingress_proxy_reaches_routed_ports_only(
                     await ask(client.netns_path, address, port, within=0.2)
             for _ in range(3):
                 assert (await ask(proxy.netns_path, address, 80))[0] == "web"
-    assert f"{proxy.first.ipv4} . " in await networks["a"].rules()
+    assert f"{proxy.first.ipv4} . " in listed_rules("a")
     await networks["a"].detach("proxy")
-    assert f"{proxy.first.ipv4} . " not in await networks["a"].rules()
+    assert f"{proxy.first.ipv4} . " not in listed_rules("a")
 
 
 async def test_routing_mesh_port_is_reachable_on_every_host(networks: Networks) -> None:

@@ -21,6 +21,7 @@ from tests.integration.network.lab import (
     in_host,
     ingress,
     leftovers,
+    listed_rules,
     namespace,
     network,
     running,
@@ -44,20 +45,20 @@ async def test_restart_keeps_connections_and_rules(networks: Networks) -> None:
     async with serving(web.netns_path, "web"), serving(task.netns_path, "task"):
         open_web = await connect(namespace(OUTSIDE), ADDRESSES["a"], 8080)
         open_task = await connect(namespace(OUTSIDE), ADDRESSES["a"], 9000)
-        before = await old.rules()
+        before = listed_rules("a")
         kept = [msgspec.json.decode(msgspec.json.encode(e), type=Endpoint) for e in (web, task)]
         await old.stop()
         assert await open_web.echo()
         assert await open_task.echo()
         new = networks["a"] = network("a")
         await new.start()
-        assert await new.rules() == before
+        assert listed_rules("a") == before
         with pytest.raises(FailedPrecondition):
             await new.attach("early", ON_BRIDGE)
         await new.set_gateway_network(gateway_network("a"))
         await new.set_ingress(entries)
         await new.adopt(kept)
-        assert _normal(await new.rules()) == _normal(before)
+        assert _normal(listed_rules("a")) == _normal(before)
         assert await open_web.echo()
         assert await open_task.echo()
         assert (await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080))[0] == "web"
@@ -104,7 +105,7 @@ async def test_adopt_removes_unknown_endpoints(networks: Networks) -> None:
         links = in_host("a", "ip", "-o", "link")
         assert "taac1d0002" in links
         assert "taac1d0003" not in links
-        assert "8080" not in await new.rules()
+        assert "8080" not in listed_rules("a")
         assert "ta-x" not in links  # no mesh was given
         await new.attach("next", ON_BRIDGE, binding)
 

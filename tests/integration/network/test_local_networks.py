@@ -28,6 +28,7 @@ from tests.integration.network.lab import (
     ask,
     in_host,
     leftovers,
+    listed_rules,
     namespace,
     network,
     reaches,
@@ -418,7 +419,7 @@ async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostN
 
     await host.detach((await host.attach("one", ON_BRIDGE)).container)
     await until(lambda: "taac" not in there()[0])
-    before, rules = there(), await host.rules()
+    before, rules = there(), listed_rules("a")
     for number in range(50):
         await host.set_local_networks([made(number)])
         await host.attach("one", on(number))
@@ -426,4 +427,4 @@ async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostN
         await host.set_local_networks([])
     await until(lambda: "ta0a" not in there()[0])
     assert there() == before
-    assert await host.rules() == rules
+    assert listed_rules("a") == rules

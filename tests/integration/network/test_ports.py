@@ -30,6 +30,7 @@ from tests.integration.network.lab import (
     in_host,
     ingress,
     inside,
+    listed_rules,
     namespace,
     publish,
     running,
@@ -315,11 +316,11 @@ async def test_port_conflict_names_process_and_port_is_bound_once_free(
             assert taken.reason.endswith(f"port is already allocated, by {own_name()}")
             assert news.is_set()
             news.clear()
-            assert "8080" not in await host.rules()
+            assert "8080" not in listed_rules("a")
         async with asyncio.timeout(5):  # the periodic check would take up to 10 s
             await news.wait()
         assert host.taken_ports == ()
-        assert "8080" in await host.rules()
+        assert "8080" in listed_rules("a")
 
 
 async def test_process_that_holds_conflicting_port_keeps_its_traffic(

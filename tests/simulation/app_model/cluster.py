@@ -18,7 +18,6 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.random_values import SeededIds
 from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
@@ -31,6 +30,7 @@ from shoal.model.traffic import NodeTraffic
 from tests.controllers import run_controller
 from tests.doubles.git_jobs import GitServer
 from tests.doubles.probes import probe_by_image
+from tests.doubles.seeded_ids import SeededIds
 from tests.simulation.app_model.connections import connect, serving_agent
 from tests.simulation.app_model.specs import CRASH, ERRORS, JOBS, SILENT, Spec
 from tests.simulation.virtual_time import VirtualClock

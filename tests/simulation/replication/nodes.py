@@ -19,11 +19,11 @@ from agent.replication.decider import Facts, Plan
 from agent.replication.node_copies import NodeCopies
 from agent.replication.peers import PeerRequest
 from agent.replication.saved_state import SavedState
-from shoal.common.random_values import SeededIds
 from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.volumes.locations import HostVolumes
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_data_path import SimulatedDataPath
 from tests.simulation.hosts import Host, HostWitness
 from tests.simulation.network import Network

@@ -10,11 +10,11 @@ from manager.membership.force_new_cluster import new_incarnation
 from manager.store.commit import Commit
 from manager.store.kv import KV, Prefix
 from manager.view import View
-from shoal.common.random_values import SeededIds
 from shoal.model.backup import HostState
 from shoal.model.changes import Group
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo
+from tests.doubles.seeded_ids import SeededIds
 from tests.simulation.store import WitnessedEtcd
 from tests.simulation.virtual_time import VirtualClock
 

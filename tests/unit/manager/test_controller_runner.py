@@ -17,12 +17,12 @@ from manager.view import awaits_take_over
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import EPOCH, Node, Service
 from shoal.model.take_over import PENDING, PendingTakeOver
+from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.store.simulated_store import ManagerStore, elect, simulated_store
 
 pytestmark = pytest.mark.looptime

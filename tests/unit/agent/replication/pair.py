@@ -15,12 +15,12 @@ from agent.replication.node_copies import NodeCopies
 from agent.replication.peers import Peer
 from agent.replication.saved_state import SavedState
 from manager.orchestration.replication import rules
-from shoal.common.random_values import SeededIds
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import AssignedReplication, Discard, Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyReport
 from tests import polling
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_data_path import SimulatedCopy, SimulatedDataPath, files_of
 from tests.doubles.simulated_disks import Chunks, Lan
 from tests.simulation.virtual_time import run_virtually

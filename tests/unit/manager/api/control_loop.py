@@ -10,9 +10,10 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.kv import Put
-from shoal.common.random_values import SeededIds, SystemIds
+from shoal.common.random_values import SystemIds
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.states import TaskState
+from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.api.manager_api import Manager
 
 SECONDS = 5.0

@@ -41,7 +41,7 @@ from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.random_values import SeededIds, SystemIds, random_bytes
+from shoal.common.random_values import SystemIds, random_bytes
 from shoal.model.changes import Change, Create, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ClusterID, NetworkID, NodeID
@@ -62,6 +62,7 @@ from shoal.model.traffic import REPORT_SECONDS, NodeTraffic
 from tests.controllers import run_controller
 from tests.doubles.environment import OutsideServices
 from tests.doubles.probes import probe_by_image
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.simulation.app_model.connections import serving_agent
 

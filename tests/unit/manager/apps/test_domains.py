@@ -34,7 +34,6 @@ async def change(cluster: AppCluster, *add: str, **more: Any) -> Verdict:
     deployer = Deployer(made.operations, made.clock, cluster.answer)
     rollout = SettingsRollout(
         made.operations,
-        made.clock,
         deployer,
         replace(edit.intent, ingress_email=None),
         SettingsChange(),

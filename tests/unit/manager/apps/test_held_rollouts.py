@@ -80,9 +80,7 @@ async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: Cana
     intent = ChangeValues(
         app=AppSpec(name=APP, services={}), change=lambda _: (), command="shoal env"
     )
-    settings = SettingsRollout(
-        manager.operations, manager.clock, deployer, intent, SettingsChange()
-    )
+    settings = SettingsRollout(manager.operations, deployer, intent, SettingsChange())
     with pytest.raises(Conflict, match="version 2 of shop is still being deployed"):
         await settings.begin()
     cluster.elect()

@@ -11,7 +11,6 @@ from manager.apps.specs.drain_risks import drain_risks
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from manager.volume_moves import new_hold
-from shoal.common.random_values import SeededIds
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create, Update
 from shoal.model.replication.records import Phase, ReplicatedVolume
@@ -19,6 +18,7 @@ from shoal.model.replication.reports import NodeReplication, ReplicationReport
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState
 from tests.builders import make_node, make_spec
+from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     app,

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from manager.control.attachments import AttachmentRequest, Attachments
 from manager.control.store_writer import StoreWriter
-from shoal.common.random_values import SeededIds
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -19,6 +18,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.ids import NodeID, TaskID
+from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.api.control_loop import assigned, control_loop
 from tests.unit.manager.api.manager_api import ME, WORKER, Client, Manager, manager_api
 

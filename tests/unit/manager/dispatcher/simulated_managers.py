@@ -26,7 +26,6 @@ from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import SystemClock
-from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.changes import Create, Group, Update
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
@@ -45,6 +44,7 @@ from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
 from tests import polling
 from tests.doubles.environment import OutsideServices
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.unit.manager.orchestration.allocator.objects import network, service, task
 

@@ -16,12 +16,12 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.stalls import watching_stalls
-from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Stamp
 from shoal.model.changes import Create, Group
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeReport
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
 from tests.stalls import stall
 from tests.unit.manager.dispatcher.simulated_managers import Agent, until, world

@@ -11,7 +11,7 @@ from shoal.model.ids import ClusterID, NodeID
 
 def group(*names: str, learners: tuple[str, ...] = ()) -> list[Member]:
     return [
-        Member(number, name, (f"https://{name}:2384",), (), is_learner=name in learners)
+        Member(number, name, (f"https://{name}:2384",), is_learner=name in learners)
         for number, name in enumerate((*names, *learners), start=1)
     ]
 

@@ -17,11 +17,11 @@ from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
 from shoal.common.aio.background_loops import stoppable_group
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group, Update
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node, NodeSession
 from shoal.model.states import NodeState
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
 from tests.unit.manager.store.simulated_store import elect
 from tests.unit.shoal.common.trusted import FixedClock

@@ -49,14 +49,14 @@ async def test_manager_list_change_keeps_desired_role(
 def test_the_learner_of_a_demoted_node_is_abandoned(wanted: NodeRole, started: bool) -> None:
     node = make_node(role=wanted)
     url = peer_url("192.0.2.1" if started else node.addr, 2384)
-    learner = Member(2, node.id if started else "", (url,), (), is_learner=True)
+    learner = Member(2, node.id if started else "", (url,), is_learner=True)
     assert is_abandoned(learner, [node]) == (wanted is NodeRole.WORKER)
 
 
 def test_a_learner_whose_node_was_removed_is_abandoned() -> None:
     urls = ("https://10.0.0.9:2384",)
-    assert is_abandoned(Member(2, "gone", urls, (), is_learner=True), [])
-    assert not is_abandoned(Member(2, "gone", urls, (), is_learner=False), [])
+    assert is_abandoned(Member(2, "gone", urls, is_learner=True), [])
+    assert not is_abandoned(Member(2, "gone", urls, is_learner=False), [])
 
 
 async def test_learner_is_promoted_only_once_the_leaders_lease_is_short() -> None:

@@ -17,13 +17,13 @@ from manager.store.keys import LEADER_KEY, describe_key, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
 from shoal.common.aio.background_loops import stoppable_group
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeReport, NodeSession
 from shoal.model.states import NodeState
 from tests.controllers import run_controller
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.store.simulated_store import elect

@@ -13,9 +13,9 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV, Prefix, Put
 from manager.store.memory import Memory
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Change, Create, Group
 from shoal.model.objects import StoredObject
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
 
 

@@ -78,9 +78,7 @@ async def test_one_manager_leads_and_the_other_follows(
             assert acting == [("one", epoch)]
             assert two.election.epoch == 0
             assert two.election.leader() == one.election.leader()
-            assert one.election.fence() == kv.CreateRevisionIs(LEADER_KEY, epoch)
-            with pytest.raises(errors.Unavailable):
-                two.election.fence()
+            assert server.state.range(LEADER_KEY).kvs[0].create_revision == epoch
             task.cancel()
             await until(
                 lambda: [name for name, _ in acting] == ["two"], seconds=0.2, pause=0.01
@@ -148,7 +146,7 @@ async def test_early_takeover_advances_the_epoch(
         await until(lambda: bool(acting), seconds=1, pause=0.01)
         async with running(two.election, two.lead):
             await until(lambda: two.election.leader() is not None, seconds=1, pause=0.01)
-            fence = one.election.fence()
+            fence = kv.CreateRevisionIs(LEADER_KEY, one.election.epoch)
             observed = fence.revision
             assert not await two.election.take_over(observed - 1)
             assert not await two.election.take_over(observed), "too soon after the first"
@@ -247,7 +245,7 @@ async def test_only_voter_keeps_its_epoch_through_stalls(
     one = Manager(server, "one", acting)
     async with running(one.election, one.lead):
         await asyncio.sleep(2)
-        held, fence = list(acting), one.election.fence()
+        held, fence = list(acting), kv.CreateRevisionIs(LEADER_KEY, one.election.epoch)
         for seconds in (5, 60, 3600):
             stall(seconds)
             await asyncio.sleep(2)

@@ -47,7 +47,7 @@ async def kept(made: ManagerStore, *members: int) -> AsyncIterator[list[tuple[st
     """Run `Maintenance` for these members; the first leads the Raft group."""
     diary: list[tuple[str, int]] = []
     for member in members:
-        made.etcd.members[member] = kv.Member(member, f"m{member}", (f"http://m{member}",), ())
+        made.etcd.members[member] = kv.Member(member, f"m{member}", (f"http://m{member}",))
     lease = (await made.kv.lease_grant(3600)).id if not made.etcd.files.full else None
 
     async def maintain(member: int) -> None:

@@ -9,9 +9,9 @@ from manager.store.election import Candidate, Election
 from manager.store.kv import Put
 from manager.store.mutation import Mutations
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.random_values import SeededIds
 from shoal.model.errors import Unavailable
 from tests.doubles.patience import FixedPatience
+from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
 from tests.polling import any_result, until
 from tests.unit.manager.store.test_election import running

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 import structlog
+from structlog.testing import CapturedCall, CapturingLogger
 
 from shoal.common import log
+from shoal.common.aio import background_loops
 from shoal.common.aio.background_loops import (
-    LoopFailure,
     LoopSupervisor,
     RestartPolicy,
     stoppable_group,
@@ -72,8 +73,14 @@ async def _next(reader: Reader[str]) -> str | Relist:
     return await anext(reader)
 
 
-async def test_failing_loop_is_restarted_and_reported() -> None:
-    seen: list[LoopFailure] = []
+@pytest.fixture
+def logged(monkeypatch: pytest.MonkeyPatch) -> list[CapturedCall]:
+    logger = CapturingLogger()
+    monkeypatch.setattr(background_loops, "_log", logger)
+    return logger.calls
+
+
+async def test_failing_loop_is_restarted_and_reported(logged: list[CapturedCall]) -> None:
     runs = 0
     enough = asyncio.Event()
 
@@ -87,15 +94,16 @@ async def test_failing_loop_is_restarted_and_reported() -> None:
             await asyncio.Event().wait()
         raise Conflict(f"run {runs}")
 
-    supervisor = LoopSupervisor(random.Random(1), seen.append)
+    supervisor = LoopSupervisor(random.Random(1))
     async with asyncio.timeout(5), stoppable_group() as group:
         group.start(
             supervisor.keep_running("loop", loop, RestartPolicy(backoff=FAST)), name="loop"
         )
         await enough.wait()
         group.stop()
-    assert [trouble.in_a_row for trouble in seen] == [1, 2, 3]
-    assert [str(trouble.error) for trouble in seen] == ["run 1", "None", "run 3"]
+    assert [call.kwargs.get("in_a_row") for call in logged] == [1, None, 3]
+    assert logged[1].args == ("loop ended",)
+    assert [str(call.kwargs.get("exc_info")) for call in logged] == ["run 1", "None", "run 3"]
 
 
 async def test_supervisor_gives_up_after_configured_failures() -> None:
@@ -129,8 +137,7 @@ async def test_a_loop_that_fails_while_it_is_cancelled_is_not_restarted() -> Non
             await supervisor.keep_running("loop", loop, RestartPolicy(give_up_after=2))
 
 
-async def test_healthy_run_resets_failure_count() -> None:
-    seen: list[LoopFailure] = []
+async def test_healthy_run_resets_failure_count(logged: list[CapturedCall]) -> None:
     runs = 0
     enough = asyncio.Event()
 
@@ -142,13 +149,13 @@ async def test_healthy_run_resets_failure_count() -> None:
             await asyncio.Event().wait()
         raise Conflict("x")
 
-    supervisor = LoopSupervisor(random.Random(1), seen.append)
+    supervisor = LoopSupervisor(random.Random(1))
     async with asyncio.timeout(5), stoppable_group() as group:
         settings = RestartPolicy(backoff=FAST, healthy_after=0.0)
         group.start(supervisor.keep_running("loop", loop, settings), name="loop")
         await enough.wait()
         group.stop()
-    assert [trouble.in_a_row for trouble in seen] == [1, 1, 1]
+    assert [call.kwargs["in_a_row"] for call in logged] == [1, 1, 1]
 
 
 async def test_group_propagates_other_failures() -> None:

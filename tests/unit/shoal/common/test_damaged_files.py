@@ -94,7 +94,7 @@ def test_file_is_reported_in_place_when_disk_refuses_to_move_it(file, damaged, t
 
 def test_damaged_note_still_reports_what_was_set_aside(file, damaged, tmp_path):
     file.write_bytes(b"")
-    damaged.set_aside(damage_of(file), "Lost.", whole=file.parent)
+    damaged.set_aside(damage_of(file), "Lost.")
     (note,) = (tmp_path / "state/damaged").glob("*/problem.json")
     note.write_bytes(b"")
     (problem,) = damaged.problems()

@@ -10,7 +10,7 @@ from hypothesis import given, strategies
 from manager.apps.commands.editor import Editor
 from manager.store.tables import tables_of
 from shoal.model.api.services import Source
-from shoal.model.compose.compose_text import compose_text
+from shoal.model.compose.compose_text import compose_document, document_text
 from shoal.model.container import BindOptions, Mount, TmpfsOptions
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ReferenceFile, SecretReference
@@ -152,7 +152,7 @@ async def test_saved_file_is_returned_as_written(client: Client, text: str) -> N
     strategies.text(strategies.characters(exclude_categories=["Cs"], exclude_characters="\0"))
 )
 def test_any_argument_text_round_trips_through_compose(text: str) -> None:
-    spec = edited(make_spec(), compose_text([make_spec(args=(text,))]))
+    spec = edited(make_spec(), document_text(compose_document([make_spec(args=(text,))])))
     assert spec == make_spec(args=(text,))
 
 
@@ -210,7 +210,7 @@ def with_secret(mode: int) -> ServiceSpec:
 def test_edit_keeps_sibling_settings(
     stored: ServiceSpec, old: str, new: str, wanted: ServiceSpec
 ) -> None:
-    assert edited(stored, compose_text([stored]).replace(old, new)) == wanted
+    assert edited(stored, document_text(compose_document([stored])).replace(old, new)) == wanted
 
 
 async def test_preview_warns_if_credentials_are_for_another_registry(client: Client) -> None:

@@ -41,7 +41,7 @@ class Copy:
         return self.hashed
 
     async def member_list(self) -> tuple[Member, ...]:
-        return tuple(Member(n, f"m{n}", (), (), False) for n in range(1, self.size + 1))
+        return tuple(Member(n, f"m{n}", (), False) for n in range(1, self.size + 1))
 
 
 class Managers:

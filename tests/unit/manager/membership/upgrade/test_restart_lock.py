@@ -34,7 +34,7 @@ class Managers:
 
     async def start(self, *numbers: int) -> "Managers":
         for name in map(str, numbers):
-            self.etcd.members[int(name)] = Member(int(name), name, (), ())
+            self.etcd.members[int(name)] = Member(int(name), name, ())
             node = Node(id=NodeID(name), manager=ManagerInfo(addr=name))
             record = Put(keys.object_key(node).encode(), encode(node))
             await self.etcd.client().txn(

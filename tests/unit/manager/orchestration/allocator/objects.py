@@ -10,7 +10,6 @@ from manager.orchestration.allocator import networks, ports, task_addresses, vir
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import NetworkUse
-from shoal.common.random_values import SeededIds
 from shoal.model.changes import Decision
 from shoal.model.formats.addresses import address_to_int
 from shoal.model.ids import ClusterID, NetworkID, ServiceID, TaskID
@@ -19,6 +18,7 @@ from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec
 from shoal.model.spec.service import EndpointSpec, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, NetworkAttachmentConfig, TaskSpec
 from shoal.model.states import TaskState
+from tests.doubles.seeded_ids import SeededIds
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 IDS = SeededIds(1)

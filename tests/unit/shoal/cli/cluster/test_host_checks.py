@@ -122,12 +122,12 @@ def test_nftables_must_accept_the_mesh_unless_the_agent_opens_it(table, is_refus
 
 def test_facts_of_a_bare_host_are_parsed():
     facts = parse_facts(
-        "\n@@machine\naarch64\n\n@@hostname\npi\n\n@@package\nconfig-files 0.2.0\n@@disk\n"
+        "\n@@machine\naarch64\n\n@@hostname\npi\n\n@@disk\n"
         "Filesystem 1024-blocks Used Available\n/dev/sda 9 5 4 56% /\n\n@@addresses\n"
         "2: eth0    inet 192.168.1.5/24 scope global\n",
         0,
     )
-    assert (facts.architecture, facts.hostname, facts.package_version) == ("arm64", "pi", "")
+    assert (facts.architecture, facts.hostname) == ("arm64", "pi")
     assert (facts.free_bytes, facts.addresses) == (4096, ("192.168.1.5",))
 
 
