@@ -8,7 +8,7 @@ import argparse
 import asyncio
 import random
 import signal
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
@@ -440,11 +440,11 @@ def _runtime(
     return OciRuntime(settings, clock)
 
 
-def _run_standalone(arguments: Sequence[str] | None = None) -> None:
+def _run_standalone() -> None:
     parser = argparse.ArgumentParser(prog="python -m agent")
     for flag in ("--state", "--run", "--address", "--hostname", "--instance"):
         parser.add_argument(flag)
-    main(load_config(None, vars(parser.parse_args(arguments))), _NO_CONTROL)
+    main(load_config(None, vars(parser.parse_args())), _NO_CONTROL)
 
 
 if __name__ == "__main__":

@@ -2,12 +2,12 @@
 
 On a non-manager, these requests fail with Docker's errors. `swarm init`, `join` and `leave` are
 handled here, because they work without a manager. All others are forwarded unparsed, including
-streams and upgraded connections. `Cluster` is the interface for the rest of the API.
+streams and upgraded connections. `ClusterGateway` is the interface for the rest of the API.
 """
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -74,36 +74,6 @@ class ClusterInfo(msgspec.Struct, frozen=True):
     warnings: Sequence[str] = ()
 
 
-class Cluster(Protocol):
-    """The API's interface to the cluster, if this host is in one."""
-
-    async def serve(self, call: Call) -> web.StreamResponse:
-        """Forward a request about the cluster to this host's manager."""
-        ...
-
-    async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
-        """Forward a request to a manager, which routes it to the object's node.
-
-        Raises `not_found` if this node is not a manager, or the request came from one.
-        """
-        ...
-
-    async def info(self) -> "ClusterInfo":
-        """Return the cluster's part of `info`."""
-        ...
-
-    def events(self, query: Mapping[str, str]) -> AbstractAsyncContextManager[JSONLines | None]:
-        """Yield the cluster's events as JSON lines; None on a non-manager.
-
-        On entry the subscription is active: no later event is missed.
-        """
-        ...
-
-    def ping_state(self) -> str:
-        """Return the `Swarm` header of a ping, such as `inactive` or `active/worker`."""
-        ...
-
-
 class MembershipCommands(Protocol):
     """How this host joins and leaves a cluster; implemented by `JoinAndLeave`."""
 
@@ -151,7 +121,7 @@ class Membership(Protocol):
 
 
 class ClusterGateway:
-    """Implements `Cluster`; forwards requests to this host's manager, if there is one.
+    """Forwards requests to this host's manager, if there is one.
 
     Attributes:
         why_no_quorum: explains a silent manager, which does not listen until it has had a
@@ -216,6 +186,7 @@ class ClusterGateway:
         return await self.serve(call)
 
     async def serve(self, call: Call) -> web.StreamResponse:
+        """Forward a request about the cluster to this host's manager."""
         call.is_forwarded = True
         self._check_is_manager()
         body = None if call.wants_upgrade else await call.raw_body()  # buffered for retries
@@ -285,12 +256,17 @@ class ClusterGateway:
         return self._membership.last_assignments()
 
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
+        """Forward a request to a manager, which routes it to the object's node.
+
+        Raises `not_found` if this node is not a manager, or the request came from one.
+        """
         if not self.is_manager or HOP in call.request.headers:
             raise not_found
         call.is_forwarded = True
         return await reverse_proxy.forward(call, self._manager)
 
     async def info(self) -> ClusterInfo:
+        """Return the cluster's part of `info`."""
         section = self._membership.swarm_section()
         if error := self._membership.mesh_error:  # a manager may be waiting for the mesh
             return ClusterInfo(
@@ -342,6 +318,10 @@ class ClusterGateway:
 
     @asynccontextmanager
     async def events(self, query: Mapping[str, str]) -> AsyncIterator[JSONLines | None]:
+        """Yield the cluster's events as JSON lines; None on a non-manager.
+
+        On entry the subscription is active: no later event is missed.
+        """
         if not self.is_manager:
             yield None
             return
@@ -355,6 +335,7 @@ class ClusterGateway:
         return agent.state().manager_version if agent is not None else ""
 
     def ping_state(self) -> str:
+        """Return the `Swarm` header of a ping, such as `inactive` or `active/worker`."""
         section = self._membership.swarm_section()
         state = str(section["LocalNodeState"])
         if state != "active":
@@ -366,7 +347,7 @@ def _is_locked(section: Mapping[str, Any]) -> bool:
     return bool(section["LocalNodeState"] == "locked")
 
 
-def add_routes(router: Router, cluster: Cluster) -> None:
+def add_routes(router: Router, cluster: ClusterGateway) -> None:
     """Bind the handlers of `cluster`, and forward all other paths below `ROOTS`."""
     router.bind_all(cluster)
     for root in ROOTS:

@@ -13,7 +13,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from agent.api.cluster import Cluster, JSONLines
+from agent.api.cluster import ClusterGateway, JSONLines
 from agent.engine.events import Event, EventBus, matches
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
@@ -40,7 +40,7 @@ class _Instant(msgspec.Struct, rename={"nanos": "timeNano"}):
 class EventHandlers:
     """The handler for events."""
 
-    def __init__(self, bus: EventBus, cluster: Cluster, clock: Clock) -> None:
+    def __init__(self, bus: EventBus, cluster: ClusterGateway, clock: Clock) -> None:
         self._bus = bus
         self._cluster = cluster
         self._clock = clock

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from aiohttp import web
 from typing_extensions import override
 
-from agent.api.cluster import Cluster
+from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.model.api.route import Route
@@ -28,7 +28,7 @@ class ContainerRouter(Router):
     `find_container` and `find_exec` raise `NotFound` if this host does not have the object.
     """
 
-    def __init__(self, find_container: Find, find_exec: Find, cluster: Cluster) -> None:
+    def __init__(self, find_container: Find, find_exec: Find, cluster: ClusterGateway) -> None:
         super().__init__()
         self._find_container = find_container
         self._find_exec = find_exec

@@ -2,7 +2,7 @@
 
 from aiohttp import web
 
-from agent.api.cluster import WORKER, Cluster
+from agent.api.cluster import WORKER, ClusterGateway
 from agent.plugins.shares import Shares
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
@@ -14,7 +14,7 @@ from shoal.model.errors import InvalidArgument, not_a_manager
 class ShareHandlers:
     """A request that names a node goes to that node through the manager."""
 
-    def __init__(self, shares: Shares, cluster: Cluster) -> None:
+    def __init__(self, shares: Shares, cluster: ClusterGateway) -> None:
         self._shares = shares
         self._cluster = cluster
 

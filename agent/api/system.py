@@ -13,7 +13,7 @@ import msgspec
 from aiohttp import web
 
 from agent.api.build.cache import cache_row
-from agent.api.cluster import Cluster
+from agent.api.cluster import ClusterGateway
 from agent.api.images import listing
 from agent.build.builder.cache_mounts import CacheMounts
 from agent.engine.container_inspect import format_time
@@ -99,7 +99,7 @@ class SystemHandlers:
         engine: Engine,
         images: ImageStore,
         caches: CacheMounts,
-        cluster: Cluster,
+        cluster: ClusterGateway,
         host: HostInfo,
         clock: Clock,
     ) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
-from agent.api.cluster import WORKER, Cluster
+from agent.api.cluster import WORKER, ClusterGateway
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import (
     check_unused,
@@ -46,7 +46,7 @@ _log = structlog.get_logger(__name__)
 class VolumeArchiveHandlers:
     """Handlers for `shoal volume`."""
 
-    def __init__(self, engine: Engine, cluster: Cluster) -> None:
+    def __init__(self, engine: Engine, cluster: ClusterGateway) -> None:
         self._engine = engine
         self._volumes = engine.volumes
         self._cluster = cluster

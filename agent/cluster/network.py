@@ -3,22 +3,12 @@
 Implements `agent.cluster.worker.ClusterNetwork` with `agent.network.host_network.HostNetwork`.
 """
 
-from collections.abc import Sequence
-from typing import Protocol, cast
+from typing import cast
 
 from agent.network import desired_state
+from agent.network.host_network import HostNetwork
 from shoal.model.assignment import Assignments, IngressSet, MeshPart
 from shoal.model.ids import NodeID
-
-
-class HostNetworkPart(Protocol):
-    """The part of `HostNetwork` that is used here."""
-
-    async def set_gateway_network(self, mesh: desired_state.GatewayNetwork | None) -> None: ...
-
-    async def set_networks(self, networks: desired_state.ClusterNetworks) -> None: ...
-
-    async def set_ingress(self, entries: Sequence[desired_state.IngressPort]) -> None: ...
 
 
 class HostClusterNetwork:
@@ -28,7 +18,7 @@ class HostClusterNetwork:
     """
 
     def __init__(
-        self, host_network: HostNetworkPart, underlay: str, node: NodeID, underlay_mtu: int = 0
+        self, host_network: HostNetwork, underlay: str, node: NodeID, underlay_mtu: int = 0
     ) -> None:
         self._underlay_mtu = underlay_mtu
         self._host_network = host_network

@@ -50,7 +50,7 @@ def plan_move(view: View, request: MoveRequest) -> Plan:
     for volume in volumes:
         plan.add(request_for(volume.name, Action.MOVE, uid=volume.record.uid, node=target.id))
     for volume in moving:
-        plan.effects += _copy_effect(view, volume, target)
+        plan.effects += _copy_effect(volume, target)
     plan.effects += stop_effect(view, [v.name for v in moving], "for a few seconds")
     return plan
 
@@ -71,7 +71,7 @@ def _check_target(view: View, group: VolumeGroup, target: Node) -> None:
         )
 
 
-def _copy_effect(view: View, volume: ReplicatedVolume, target: Node) -> Iterator[str]:
+def _copy_effect(volume: ReplicatedVolume, target: Node) -> Iterator[str]:
     record, host = volume.record, target.name
     if target.id not in record.copies:
         yield (

@@ -31,6 +31,15 @@ _log = structlog.get_logger(__name__)
 
 _JOIN_SECONDS = 60.0
 
+_RETRY_SECONDS = 0.2
+"""The pause after a store error or after losing the leadership."""
+_ATTEMPT_SECONDS = 0.5
+"""For one read or takeover. If etcd loses its Raft leader, some requests take 6 to 7 s."""
+_TAKEOVER_PAUSE, _LONGEST_TAKEOVER_PAUSE = 1.0, 30.0
+"""The seconds of the pause after an early takeover; it doubles each time."""
+_STABLE_SECONDS = 60.0
+"""That pause is reset once a leader has lasted this long."""
+
 
 class Candidate(Struct, frozen=True):
     """The leader key's value: a manager's node ID and gRPC address.
@@ -58,25 +67,6 @@ def leader_of(key: kv.KeyValue) -> Leader:
     return Leader(json.decode(key.value, type=Candidate), key.create_revision)
 
 
-class ElectionSettings(Struct, frozen=True):
-    """The election's timings, in seconds.
-
-    Attributes:
-        retry: the pause after a store error or after losing the leadership.
-        attempt: the timeout for one read or takeover. If etcd loses its Raft leader, some
-            requests take 6 to 7 s.
-        takeover_pause: the pause after an early takeover; it doubles each time.
-        takeover_cap: the maximum of `takeover_pause`.
-        stable_after: `takeover_pause` is reset once a leader has lasted this long.
-    """
-
-    retry: float = 0.2
-    attempt: float = 0.5
-    takeover_pause: float = 1.0
-    takeover_cap: float = 30.0
-    stable_after: float = 60.0
-
-
 class Election:
     """One manager's part in the election.
 
@@ -98,8 +88,7 @@ class Election:
         self._store = store
         self._me = me
         self._rng = rng
-        self._settings = ElectionSettings()
-        self._reads = GrowingTimeout(self._settings.attempt)
+        self._reads = GrowingTimeout(_ATTEMPT_SECONDS)
         self._leader: Leader | None = None
         self._known_revision = 0
         self._leader_changed = asyncio.Condition()
@@ -281,7 +270,7 @@ class Election:
         return "the leader key is no longer ours"
 
     async def _pause(self) -> None:
-        await asyncio.sleep(self._settings.retry * self._rng.uniform(0.5, 1.5))
+        await asyncio.sleep(_RETRY_SECONDS * self._rng.uniform(0.5, 1.5))
 
     # -- early takeover
 
@@ -296,20 +285,20 @@ class Election:
         now = monotonic()
         if not observed or self.epoch or now < self._no_takeover_before:
             return False
-        if self._leader is not None and now - self._leader_since > self._settings.stable_after:
+        if self._leader is not None and now - self._leader_since > _STABLE_SECONDS:
             self._takeovers = 0
         # Without a Raft leader this raises `Unavailable`. That must not count as a takeover, or
         # the pause would last longer than etcd's own election.
         removed = await self._remove(observed)
-        pause = self._settings.takeover_pause * 2**self._takeovers * self._rng.uniform(0.5, 1.5)
-        self._no_takeover_before = now + min(pause, self._settings.takeover_cap)
+        pause = _TAKEOVER_PAUSE * 2**self._takeovers * self._rng.uniform(0.5, 1.5)
+        self._no_takeover_before = now + min(pause, _LONGEST_TAKEOVER_PAUSE)
         self._takeovers += 1
         return removed
 
     async def _remove(self, observed: int) -> bool:
         """Delete the leader key if it has that epoch. Return whether it was deleted."""
         try:
-            async with awake_timeout(self._settings.attempt):
+            async with awake_timeout(_ATTEMPT_SECONDS):
                 result = await self._store.txn(
                     (kv.CreateRevisionIs(LEADER_KEY, observed),), (kv.DeleteRange(LEADER_KEY),)
                 )

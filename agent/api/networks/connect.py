@@ -3,7 +3,7 @@
 import msgspec
 from aiohttp import web
 
-from agent.api.cluster import Cluster
+from agent.api.cluster import ClusterGateway
 from agent.engine.engine import Engine
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -29,7 +29,7 @@ class DisconnectRequest(EngineJSON, frozen=True, kw_only=True):
 class NetworkConnectHandlers:
     """Handlers that connect containers to networks, and disconnect them."""
 
-    def __init__(self, engine: Engine, cluster: Cluster) -> None:
+    def __init__(self, engine: Engine, cluster: ClusterGateway) -> None:
         self._engine = engine
         self._cluster = cluster
 

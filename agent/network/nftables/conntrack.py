@@ -41,11 +41,11 @@ class Flow(msgspec.Struct, frozen=True, kw_only=True):
 
 def delete_stale_udp_flows(
     channel: Channel, backends: Mapping[int, Collection[tuple[str, int]]]
-) -> int:
+) -> None:
     """Delete flows to these published UDP ports whose backend is not listed for the port."""
     if not count_flows(channel):
-        return 0
-    return _delete(
+        return
+    _delete(
         channel,
         socket.AF_UNSPEC,
         lambda flow: (
@@ -56,10 +56,10 @@ def delete_stale_udp_flows(
     )
 
 
-def delete_flows(channel: Channel, removed: Collection[tuple[str, str]]) -> int:
+def delete_flows(channel: Channel, removed: Collection[tuple[str, str]]) -> None:
     """Delete UDP and ping flows to and from the `removed` (virtual IP, task) pairs."""
     if not count_flows(channel):
-        return 0
+        return
 
     def is_stale(flow: Flow) -> bool:
         is_translated = flow.seen_source != flow.source
@@ -67,11 +67,9 @@ def delete_flows(channel: Channel, removed: Collection[tuple[str, str]]) -> int:
             is_translated and (flow.seen_source, flow.source) in removed
         )
 
-    return sum(
-        _delete(channel, family, is_stale)
-        for family, mark in ((socket.AF_INET, "."), (socket.AF_INET6, ":"))
-        if any(mark in destination for destination, _ in removed)
-    )
+    for family, mark in ((socket.AF_INET, "."), (socket.AF_INET6, ":")):
+        if any(mark in destination for destination, _ in removed):
+            _delete(channel, family, is_stale)
 
 
 def count_flows(channel: Channel) -> int:
@@ -84,7 +82,7 @@ def count_flows(channel: Channel) -> int:
     return int.from_bytes(attributes(answer.body, 4).get(1, b""), "big")
 
 
-def _delete(channel: Channel, family: int, is_stale: Callable[[Flow], bool]) -> int:
+def _delete(channel: Channel, family: int, is_stale: Callable[[Flow], bool]) -> None:
     head = struct.pack("=BBH", family, 0, 0)
     flows = [parse_flow(message) for message in channel.dump(_GET, head)]
     requests = [
@@ -100,7 +98,6 @@ def _delete(channel: Channel, family: int, is_stale: Callable[[Flow], bool]) -> 
         if flow is not None and is_stale(flow)
     ]
     channel.apply(requests)
-    return len(requests)
 
 
 def parse_flow(message: Message) -> Flow | None:

@@ -25,7 +25,7 @@ from agent.network.netlink.channel import (
 
 _SUBSYSTEM = 10
 _NEW_TABLE, _DELETE_TABLE = _SUBSYSTEM << 8 | 0, _SUBSYSTEM << 8 | 2
-_NEW_CHAIN, _GET_CHAIN, _DELETE_CHAIN = (_SUBSYSTEM << 8 | number for number in (3, 4, 5))
+_NEW_CHAIN, _GET_CHAIN = (_SUBSYSTEM << 8 | number for number in (3, 4))
 _NEW_RULE, _GET_RULE, _DELETE_RULE = (_SUBSYSTEM << 8 | number for number in (6, 7, 8))
 _NEW_SET = _SUBSYSTEM << 8 | 9
 _NEW_ELEMENT, _GET_ELEMENT, _DELETE_ELEMENT = (

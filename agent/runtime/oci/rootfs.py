@@ -93,19 +93,16 @@ def unmount_shm(mountpoint: Path) -> None:
         libc.detach_mount(mountpoint)
 
 
-def unmount_others(parent: Path, keep: Iterable[str]) -> list[Path]:
+def unmount_others(parent: Path, keep: Iterable[str]) -> None:
     """Unmount everything below `parent/NAME` for each NAME that is not in `keep`.
 
-    Called at agent startup. Returns the directories `parent/NAME` that had mounts.
+    Called at agent startup.
     """
     kept = set(keep)
-    ended: list[Path] = []
     for mountpoint in reversed(mount_points_below(parent)):  # innermost first
         owner = mountpoint.relative_to(parent).parts[0]
         if owner not in kept:
             libc.detach_mount(mountpoint)
-            ended.append(parent / owner)
-    return list(dict.fromkeys(ended))
 
 
 def resolve_user(rootfs: Path, wanted: str, extra: Iterable[str] = ()) -> User:

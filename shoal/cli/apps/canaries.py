@@ -20,14 +20,13 @@ async def list_canaries(client: Client, app: str) -> list[CanaryStatus] | None:
     return await get_if_served(client, CANARY_LIST.path(app=app), list[CanaryStatus])
 
 
-async def require_canaries(client: Client, app: str, feature: str) -> list[CanaryStatus]:
-    """Like `list_canaries`, but raise on an older manager, which lacks `feature`."""
-    if (canaries := await list_canaries(client, app)) is None:
+async def require_canaries(client: Client, app: str, feature: str) -> None:
+    """Raise on a manager without canaries, which lacks `feature`."""
+    if await list_canaries(client, app) is None:
         raise FailedPrecondition(
             f"{feature} needs Shoal 0.3, and the manager at {client.url} is older: upgrade it"
             " with `shoal cluster upgrade`"
         )
-    return canaries
 
 
 async def print_running_canaries(

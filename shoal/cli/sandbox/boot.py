@@ -39,8 +39,8 @@ def program(name: str) -> str:
     return found
 
 
-def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
-    """Start `shoal host` in the background and return its PID without waiting."""
+def start_daemons(plan: SandboxPlan, host: HostPlan) -> None:
+    """Start `shoal host` in the background, without waiting."""
     host.state.mkdir(parents=True, exist_ok=True)
     mounts.tmpfs(host.run)  # like /run on a machine
     if not is_sandbox_host(host.run):
@@ -68,7 +68,6 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
     if not answer.isdigit():
         raise Internal(f"the daemons of {host.name} could not be started: {answer}")
     (host.directory / "host.pid").write_text(f"{answer}\n")
-    return int(answer)
 
 
 def _detach(

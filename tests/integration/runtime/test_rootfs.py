@@ -60,7 +60,8 @@ def test_mounts_of_removed_containers_are_unmounted(tmp_path: Path) -> None:
     for name in ("kept", "gone"):
         mount(tmp_path / "all" / name, lower)
     try:
-        assert unmount_others(tmp_path / "all", ["kept"]) == [tmp_path / "all/gone"]
+        unmount_others(tmp_path / "all", ["kept"])
+        assert not os.path.ismount(tmp_path / "all/gone/merged")
         assert os.path.ismount(tmp_path / "all/kept/merged")
     finally:
         for name in ("kept", "gone"):
