@@ -36,10 +36,11 @@ from shoal.model.api.volume_backups import RestoreRequest, RestoreState, Restore
 from shoal.model.apps.domains import served_domains
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Group
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import counted, first_names, utc_text
 from shoal.model.ids import SecretID
 from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.volume_backups import AppRestore
 
 _NAMED = 10
@@ -200,8 +201,15 @@ class DefinitionRestore:
         return [
             f"service {short_name(spec)} is privileged: it has {first_names(found, _NAMED)}"
             for spec in definition.specs
-            if (found := await self._operations.checks.privileges(spec))
+            if (found := await self._privileges_of(spec))
         ]
+
+    async def _privileges_of(self, spec: ServiceSpec) -> list[str]:
+        checks = self._operations.checks
+        try:
+            return await checks.privileges(spec)
+        except Unavailable:  # a lost node is a usual reason for a restore
+            return checks.known_privileges(self._operations.memory, spec)
 
     def _beside_the_original(
         self, backups: AppBackups, definition: AppDefinition
