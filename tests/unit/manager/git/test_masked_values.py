@@ -67,7 +67,7 @@ async def test_job_log_is_masked_when_it_is_stored(cluster: GitCluster):
             lines = (replace(line, text=f"{line.text} paid-for-key") for line in event.lines)
             yield replace(event, lines=tuple(lines))
 
-    cluster.git.run = printing
+    cluster.manager.outside.run_git_job = printing
     cluster.elect()
     await cluster.add()
     await asyncio.sleep(30)

@@ -3,6 +3,7 @@
 import pytest
 
 from shoal.cli.apps.stored_settings import stored_settings
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
 from shoal.model.errors import NotFound, PermissionDenied
 
@@ -17,7 +18,10 @@ class Refusing:
 
 @pytest.mark.parametrize(
     "error",
-    [NotFound("page not found"), PermissionDenied("GET /x needs the role admin, not deployer")],
+    [
+        NotFound("page not found"),
+        error_from_response(403, b'{"message":"GET /x needs the role admin, not deployer"}'),
+    ],
 )
 async def test_unknown_route_means_no_settings(error):
     assert await stored_settings(Refusing(error), SETTINGS_REVEAL, "shop") is None
