@@ -6,6 +6,7 @@ from pathlib import Path
 
 _EPHEMERAL_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 _FIRST_PORT = 20000
+_untried = iter(range(_FIRST_PORT, 65536))
 
 
 def free_port() -> int:
@@ -15,7 +16,7 @@ def free_port() -> int:
     server has started.
     """
     low, high = map(int, _EPHEMERAL_RANGE.read_text().split())
-    for port in range(_FIRST_PORT, 65536):
+    for port in _untried:
         if not low <= port <= high and _claim(port):
             return port
     raise LookupError(f"no port above {_FIRST_PORT} is free outside of {low}-{high}")

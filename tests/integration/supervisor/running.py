@@ -117,8 +117,7 @@ def environment(pid: int) -> list[str]:
 def _given_at_start(pid: int, name: str) -> list[str]:
     """Wait for the file: the supervisor reports a PID during `exec`, when it is empty."""
     file = Path(f"/proc/{pid}/{name}")
-    eventually(lambda: bool(file.read_bytes()), seconds=30, pause=0.005)
-    return file.read_text().split("\0")
+    return eventually(file.read_text, seconds=30, pause=0.005).split("\0")
 
 
 def gone(pid: int, limit: float = 30) -> bool:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.apps.plan.placement.members import Member
+from manager.apps.plan.placement.members import Member, volume_names
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
 from manager.apps.plan.placement.room import Room, Usage
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
@@ -30,7 +30,7 @@ from shoal.model.host_paths import (
 from shoal.model.ids import NodeID
 from shoal.model.sidecars import owner_names
 from shoal.model.volumes.data_mounts import is_data_path
-from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
+from shoal.model.volumes.local_volumes import local_volumes
 
 _RUNTIME_DIRECTORIES = ("/run/", "/var/run/", "/dev/shm/")  # noqa: S108
 """Services share Unix sockets through directories under these paths."""
@@ -110,12 +110,9 @@ class Grouping:
 
     def volume_nodes(self, member: Member) -> dict[str, Nodes]:
         """Map each existing local volume of a service to the nodes that have it."""
-        names = list(local_volumes(member.spec, self._is_shared))
-        if member.before is not None:
-            expanded = volumes_of_slot(member.before, 1, self._is_shared)
-            names += [name for name, source in expanded.items() if source in names]
-            if has_one_pinned_replica(member.spec):
-                names += pinning_paths(self._view, member.before, member.spec).values()
+        names = volume_names(member, self._is_shared)
+        if member.before is not None and has_one_pinned_replica(member.spec):
+            names += pinning_paths(self._view, member.before, member.spec).values()
         found = {name: self._volumes.known_hosts(name, member.spec) for name in names}
         return {name: nodes for name, nodes in found.items() if nodes}
 

@@ -22,6 +22,7 @@ from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.local_volumes import IsShared, local_volumes, volumes_of_slot
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +68,13 @@ def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list
         for name, step in sorted(planned.items())
         if step.action is not Action.REMOVE
     ]
+
+
+def volume_names(member: Member, is_shared: IsShared) -> list[str]:
+    """Return a service's local volumes; a template also by its name in the first slot."""
+    names = list(local_volumes(member.spec, is_shared))
+    expanded = volumes_of_slot(member.before, 1, is_shared) if member.before else {}
+    return names + [name for name, source in expanded.items() if source in names]
 
 
 def with_groups(

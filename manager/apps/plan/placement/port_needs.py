@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import Restore
 from manager.apps.plan.address_survey import known_states, record_changes
-from manager.apps.plan.placement.members import Member, members_of
+from manager.apps.plan.placement.members import Member, members_of, volume_names
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import node_names
 from manager.apps.plan.planner import DeployPlan
@@ -32,7 +32,6 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.run_options import run_options, with_run_options
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 
 _NAMED = 5
 _NODE = "@NODE@"
@@ -130,10 +129,7 @@ class PortNeeds:
         view, is_shared = self._view, shared_plugins(self._view)
         if is_spread(member.spec):
             return
-        names = list(local_volumes(member.spec, is_shared))
-        if member.before is not None:
-            expanded = volumes_of_slot(member.before, 1, is_shared)
-            names += [name for name, source in expanded.items() if source in names]
+        names = volume_names(member, is_shared)
         hosts = VolumeHosts(view)
         places = {name: hosts.known_hosts(name, member.spec) for name in names}
         for name, nodes in places.items():
