@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.call import Stream
-from shoal.model.errors import first_of
 from shoal.model.volume_jobs import HEARTBEAT_SECONDS
 
 
@@ -22,11 +22,5 @@ async def heartbeats(
             await stream.json(event())
             await wait_for_event(changed, HEARTBEAT_SECONDS)
 
-    try:
-        async with asyncio.TaskGroup() as group:
-            sending = group.create_task(send(), name="events of a job")
-            yield
-            sending.cancel()
-    except ExceptionGroup as failures:
-        error = first_of(failures)
-        raise error from error.__cause__
+    async with alongside(send()):
+        yield

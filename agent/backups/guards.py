@@ -6,8 +6,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from shoal.common.aio.concurrent import alongside
 from shoal.common.linux.disk_space import is_full
-from shoal.model.errors import ResourceExhausted, first_of
+from shoal.model.errors import ResourceExhausted
 
 _CHECK_SECONDS = 0.25
 
@@ -21,14 +22,8 @@ async def guarded(check: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
             await check()
             await asyncio.sleep(_CHECK_SECONDS)
 
-    try:
-        async with asyncio.TaskGroup() as group:
-            watching = group.create_task(watch(), name="guard of a volume job")
-            yield
-            watching.cancel()
-    except ExceptionGroup as failures:
-        error = first_of(failures)
-        raise error from error.__cause__
+    async with alongside(watch()):
+        yield
 
 
 async def check_room(directory: Path, subject: str) -> None:

@@ -8,8 +8,9 @@ from contextlib import asynccontextmanager
 from agent.backups.databases.database import DOUBT, WARNING, Launch
 from agent.engine.container import Container
 from agent.engine.execs import Execs
+from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.errors import FailedPrecondition, first_of
+from shoal.model.errors import FailedPrecondition
 from shoal.model.shoal_labels import DUMP_TIMEOUT
 
 USERS_COMMAND = """
@@ -116,14 +117,11 @@ class Script:
 
     async def write(self, data: AsyncIterable[bytes]) -> None:
         """Give the script its input; raise unless it takes all of it and succeeds."""
-        try:
+        with first_error():
             async with self._started() as (process, errors), asyncio.TaskGroup() as group:
                 output = group.create_task(_tail(process.stdout), name="script output")
                 is_complete = await _feed(process, data)
                 await self._check_exit(process, errors, await output)
-        except ExceptionGroup as failures:
-            error = first_of(failures)
-            raise error from error.__cause__
         if not is_complete:
             raise FailedPrecondition(f"{self._title} ended before it had read the whole dump")
 

@@ -21,6 +21,7 @@ from agent.ingress.proxy_tasks import ProxyTasks
 from agent.ingress.task_controller import prioritize
 from agent.runtime.task_controller import ContainerState, Controller, RuntimeFailure
 from agent.task_delays import report_delay
+from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.cluster.host_addresses import is_floating_ip
 from shoal.common.host.keepalived import find_keepalived
@@ -184,13 +185,8 @@ class KeepalivedController:
             return
         keeper = self._keeper or self._keep(state)
         keeper.state = state
-        try:
-            async with asyncio.TaskGroup() as group:
-                work = group.create_task(keeper.run(self._pid), name="keepalived")
-                yield keeper
-                work.cancel()
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from errors
+        async with alongside(keeper.run(self._pid)):
+            yield keeper
 
     async def wait(self) -> bool:
         try:

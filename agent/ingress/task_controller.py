@@ -25,6 +25,7 @@ from agent.ingress.route_applier import MOUNTED, RouteApplier
 from agent.ingress.traefik_binary import find_program
 from agent.ingress.traefik_config import DIRECTORY, flags_with
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from shoal.common.aio.concurrent import first_error
 from shoal.common.linux.programs import NOBODY
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
@@ -169,7 +170,7 @@ class ProxyController:
     ) -> bool | None:
         """Run `step` and return its result; cancel it once `condition` is true."""
         self._proxy.follow(self._engine.find_container())
-        try:
+        with first_error():
             async with asyncio.TaskGroup() as group:
                 work = group.create_task(step(), name="step")
                 work.add_done_callback(
@@ -178,8 +179,6 @@ class ProxyController:
                 while not work.done() and not condition():
                     await self._proxy.next_change()
                 work.cancel()
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from errors
         return None if work.cancelled() else work.result()
 
 

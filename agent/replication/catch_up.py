@@ -8,7 +8,7 @@ from agent.replication.copy import Copy
 from agent.replication.data_path import CHUNK
 from agent.replication.peers import HASHES_PER_CALL, Confirm, Hashes
 from agent.replication.primary import CALL_SECONDS, ask_to_serve, calling, file_system_size
-from shoal.model.errors import first_of
+from shoal.common.aio.concurrent import first_error
 
 _log = structlog.get_logger(__name__)
 
@@ -70,12 +70,10 @@ async def _mark_differences(copy: Copy) -> None:
 
 
 async def _differing_chunks(copy: Copy, request: Hashes) -> list[int]:
-    try:
+    with first_error():
         async with asyncio.TaskGroup() as group:
             ours = group.create_task(copy.local.hashes(request.first, request.count))
             async with calling(copy) as peer:
                 theirs = await peer.hashes(request)
-    except ExceptionGroup as errors:
-        raise first_of(errors) from None
     pairs = enumerate(zip(ours.result(), theirs, strict=True), request.first)
     return [chunk for chunk, (own, other) in pairs if own != other]

@@ -12,6 +12,7 @@ from manager.agents.connector import AgentConnector
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
+from shoal.common.aio.concurrent import run_all
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
@@ -131,15 +132,8 @@ class HostResources:
 
     async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
         """Return each ready node's list of volumes or networks."""
-        try:
-            async with asyncio.TaskGroup() as group:
-                nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
-                asked = [
-                    group.create_task(self._ask(node, objects, kind, concern)) for node in nodes
-                ]
-        except ExceptionGroup as failed:
-            raise failed.exceptions[0] from None
-        return [task.result() for task in asked]
+        nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
+        return await run_all(self._ask(node, objects, kind, concern) for node in nodes)
 
     async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:
         try:

@@ -17,7 +17,7 @@ from manager.backup.storage.repository import Repository
 from manager.backup.volumes.node_jobs import NodeJobs, StagedRestore
 from manager.control.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
-from shoal.cli.client.command import first_error
+from shoal.common.aio.concurrent import first_error
 from shoal.common.clock import SystemClock
 from shoal.model.backup import Credentials, Destination
 from shoal.model.ids import NodeID, SecretID

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 from agent.backups.files.tunnels import RepositoryTunnels
 from manager.agents.connector import AgentConnection
 from manager.backup.storage.repository import Repository
-from shoal.cli.client.command import first_error
+from shoal.common.aio.concurrent import first_error
 from shoal.common.backup.restic import Restic
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer

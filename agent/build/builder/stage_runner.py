@@ -21,6 +21,7 @@ from agent.build.builder.run_step import BuildContainers
 from agent.build.builder.stage_builder import BuildTools, StageBuilder
 from agent.images.image import Image, platform_of
 from agent.images.platforms import Platform, parse_platform
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.dockerfile import words
 from shoal.model.dockerfile.build_args import BuildArgs, platform_arguments
@@ -144,11 +145,9 @@ class StageRunner:
         return await self._image_of(number, current)
 
     async def _run_needed(self, target: int) -> None:
-        try:
+        with first_error():
             async with asyncio.TaskGroup() as self._group:
                 self._start(target)
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from group
 
     def _start(self, number: int) -> None:
         """Start a stage, unless it has started or stages run sequentially."""

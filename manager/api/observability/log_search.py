@@ -23,6 +23,7 @@ from manager.api.observability.selection import (
 )
 from manager.control.lookup import find_task
 from manager.view import View
+from shoal.common.aio.concurrent import first_error
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.timestamps import (
@@ -55,12 +56,10 @@ async def serve_logs(backend: Backend, call: Call) -> web.StreamResponse:
     view = backend.operations.memory
     task, node = _selected_task(view, call.text("task"))
     search = _search_of(backend, call, task)
-    try:
+    with first_error():
         return await _ClusterSearch(backend, search, selected_node(view, call) or node).serve(
             call
         )
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from errors
 
 
 def _selected_task(view: View, text: str) -> tuple[str, NodeID | None]:

@@ -18,12 +18,13 @@ from manager.apps.rollout.writer import RolloutWriter
 from manager.apps.state.app_records import AppRecords
 from manager.control.operations import Operations
 from manager.view import View
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.apps.versions import VersionState
 from shoal.model.audit import SHOAL
-from shoal.model.errors import ClusterError, Unavailable, first_of
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import IngressSettings
@@ -154,7 +155,7 @@ class Driver:
         writer = self._writer
         stored = writer.stored() or self._rollout
         check = ResponseCheck(self._operations, self._clock, stored, shell.states.timers)
-        try:
+        with first_error():
             async with asyncio.TaskGroup() as tasks:
                 running = tasks.create_task(
                     check.run(writer.version().source), name="response check"
@@ -167,8 +168,6 @@ class Driver:
                     await writer.save(self._with_progress, check.timers, check.record)
                     pause = max(POLL_SECONDS, len(stored.services) / _SAVED_PER_SECOND)
                     await asyncio.wait([running], timeout=pause)
-        except ExceptionGroup as errors:
-            raise first_of(errors) from None
         return check
 
     async def _enable_ingress(self, shell: Shell) -> None:

@@ -25,6 +25,7 @@ from manager.backup.storage.repository_files import (
 )
 from manager.backup.storage.repository_server import Permission, RepositoryServer
 from manager.backup.storage.repository_tunnel import Tunnel
+from shoal.common.aio.concurrent import first_error
 from shoal.common.backup.restic import (
     Restic,
     ResticError,
@@ -40,7 +41,6 @@ from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
     InvalidArgument,
-    first_of,
 )
 from shoal.model.ids import NodeID
 
@@ -274,12 +274,9 @@ class Repository:
             raise await failures.get()
 
         server = RepositoryServer(self._files, permission, failures.put_nowait)
-        try:
+        with first_error():
             async with server.listening() as port, asyncio.TaskGroup() as group:
                 watching = group.create_task(raise_failure(), name="storage errors")
                 with bulk_transfer():
                     yield server, port, group
                 watching.cancel()
-        except ExceptionGroup as errors:
-            error = first_of(errors)
-            raise error from error.__cause__

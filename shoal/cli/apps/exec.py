@@ -27,9 +27,9 @@ from shoal.cli.apps.terminal import (
     window,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error
 from shoal.cli.client.follower import Follower
 from shoal.cli.subcommands import set_action
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.polling import Pace
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.app_lifecycle import LifecycleRequest

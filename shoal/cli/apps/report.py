@@ -15,7 +15,7 @@ from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error
+from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
 from shoal.model.api.route import Route

@@ -10,10 +10,10 @@ from msgspec import Struct
 
 from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import HostInfo
 from shoal.cli.confirmation import confirm_deletion
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import (

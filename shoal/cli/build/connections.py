@@ -15,6 +15,7 @@ import grpc
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.relay import CHUNK
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.model.build_protocol import DIFF_COPY_BATCHES
@@ -85,17 +86,8 @@ async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.ai
 async def _piped(local: _Streams, remote: _Streams) -> AsyncIterator[None]:
     """Pipe two streams both ways during the block, unwrapping exception groups."""
     with contextlib.closing(local[1]):
-        try:
-            async with asyncio.TaskGroup() as group:
-                sending = group.create_task(_copy(local[0], remote[1]), name="to the builder")
-                receiving = group.create_task(
-                    _copy(remote[0], local[1]), name="from the builder"
-                )
-                yield
-                sending.cancel()
-                receiving.cancel()
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from errors.exceptions[0].__cause__
+        async with alongside(_copy(local[0], remote[1]), _copy(remote[0], local[1])):
+            yield
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

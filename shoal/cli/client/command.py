@@ -31,8 +31,9 @@ from shoal.cli.client.saved_clusters import SavedCluster
 from shoal.cli.client.selection import name_cluster, select
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
+from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.errors import FailedPrecondition, Unavailable, first_of
+from shoal.model.errors import FailedPrecondition, Unavailable
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
@@ -139,16 +140,6 @@ async def connect(endpoint: Endpoint) -> AsyncIterator[Client]:
             except Unavailable as error:
                 await check_not_revoked(client, endpoint, error)
                 raise
-
-
-@contextmanager
-def first_error() -> Iterator[None]:
-    """Unwrap an exception group raised in the block, and raise its first error."""
-    try:
-        yield
-    except ExceptionGroup as group:
-        first = first_of(group)
-        raise first from first.__cause__
 
 
 @contextmanager

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import ParamSpec, Protocol, TypeVar
 
-from shoal.cli.client.command import first_error
 from shoal.cli.client.waiting import Reminder, answer_within, reminding
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, Unavailable

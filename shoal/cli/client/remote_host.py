@@ -16,7 +16,7 @@ from tempfile import TemporaryFile
 from types import FrameType
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error, socket_directory
+from shoal.cli.client.command import socket_directory
 from shoal.cli.client.endpoint import SshEndpoint, ssh_endpoint
 from shoal.cli.client.relay import CHUNK, RemoteConnection, relay
 from shoal.cli.client.ssh import (
@@ -30,6 +30,7 @@ from shoal.cli.client.ssh import (
 )
 from shoal.cli.confirmation import has_terminal
 from shoal.cli.secret_input import read_secret
+from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.errors import (
     ClusterError,

@@ -1,7 +1,8 @@
-"""Runs coroutines at the same time, and waits for all of them."""
+"""Runs coroutines at the same time, and raises the first failure instead of a group."""
 
 import asyncio
-from collections.abc import Coroutine, Iterable
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, TypeVar
 
 from shoal.model.errors import first_of
@@ -10,16 +11,33 @@ K = TypeVar("K")
 T = TypeVar("T")
 
 
-async def run_all(work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    """Return the results in order. The first failure cancels the others, and is raised."""
+@contextmanager
+def first_error() -> Iterator[None]:
+    """Unwrap an exception group raised in the block, and raise its first error."""
     try:
+        yield
+    except ExceptionGroup as group:
+        first = first_of(group)
+        raise first from first.__cause__
+
+
+@asynccontextmanager
+async def alongside(*work: Coroutine[Any, Any, object]) -> AsyncIterator[None]:
+    """Run coroutines until the block ends. The failure of one ends it, and is raised."""
+    with first_error():
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(coroutine) for coroutine in work]
-    except ExceptionGroup as failures:
-        first = first_of(failures)
-    else:
-        return [task.result() for task in tasks]
-    raise first  # outside the handler, so that it keeps its own cause and context
+            yield
+            for task in tasks:
+                task.cancel()
+
+
+async def run_all(work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Return the results in order. The first failure cancels the others, and is raised."""
+    with first_error():
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(coroutine) for coroutine in work]
+    return [task.result() for task in tasks]
 
 
 async def run_by_key(work: Iterable[tuple[K, Coroutine[Any, Any, T]]]) -> dict[K, T]:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from shoal.common.aio.concurrent import run_all, run_by_key
+from shoal.common.aio.concurrent import alongside, run_all, run_by_key
 from shoal.model.errors import Unavailable
 
 
@@ -48,3 +48,24 @@ async def test_coroutines_with_the_same_key_all_run():
     pairs = [("a", note(1)), ("b", note(2)), ("a", note(3))]
     assert await run_by_key(pairs) == {"a": 3, "b": 2}
     assert ran == [1, 2, 3]
+
+
+async def test_work_alongside_a_block_is_cancelled_at_its_end():
+    never, started = asyncio.Future(), asyncio.Event()
+
+    async def wait():
+        started.set()
+        await never
+
+    async with alongside(wait()):
+        await started.wait()
+    assert never.cancelled()
+
+
+async def test_failure_alongside_a_block_ends_the_block():
+    async def fail():
+        raise Unavailable("no answer")
+
+    with pytest.raises(Unavailable):
+        async with alongside(fail()):
+            await asyncio.Future()
