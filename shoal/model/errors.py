@@ -140,8 +140,10 @@ def not_a_manager(sentence: str) -> Unavailable:
 
 
 def causes_of(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an error, and those that it was raised from."""
-    while error is not None:
+    """Yield an error, and those that it was raised from. That chain can be a cycle."""
+    seen = set[int]()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
         yield error
         error = error.__cause__
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+from itertools import islice
 from pathlib import Path
 
 import grpc.aio
@@ -12,7 +13,7 @@ from shoal.common.engine_http.error_responses import response_to
 from shoal.common.engine_http.error_statuses import STATUS, error_from_response
 from shoal.common.git.program import GitFailed
 from shoal.model import errors
-from shoal.model.errors import ClusterError, ErrorCode, code_of
+from shoal.model.errors import ClusterError, ErrorCode, Unavailable, causes_of, code_of
 
 RELEASED = [
     (404, "page not found", "UnknownRoute"),
@@ -120,3 +121,11 @@ def test_reference_lists_every_code() -> None:
     page = (Path(__file__).parents[5] / "docs/reference/api-errors.md").read_text()
     listed = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
     assert listed == {*ErrorCode, *(kind.__name__ for kind in STATUS)}
+
+
+def test_error_that_was_raised_from_itself_has_a_code():
+    """`raise translated(error) from error` does that if there is nothing to translate."""
+    error = Unavailable("no answer")
+    error.__cause__ = error
+    assert list(islice(causes_of(error), 5)) == [error]
+    assert code_of(error) == ""
