@@ -22,6 +22,7 @@ from agent.runtime.task_controller import Controller
 from agent.task import state_machine
 from agent.task.manager import TaskManager
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.model.assignment import (
     AssignedNetwork,
@@ -225,9 +226,7 @@ class Worker:
         if self.proxies is not None:
             self.proxies.update(NOTHING)
         self._update_tasks(NOTHING)
-        while self._managers:
-            self._ended.clear()
-            await self._ended.wait()
+        await wait_for_condition(self._ended, lambda: not self._managers)
 
     async def _assign_volumes(self) -> None:
         if self.assign_volumes is not None:
@@ -325,9 +324,9 @@ class Worker:
 
     async def _run_task(self, manager: TaskManager) -> None:
         task = manager.task.id
-        while self._waits_for_forgotten_task(manager.task):
-            self._ended.clear()
-            await self._ended.wait()
+        await wait_for_condition(
+            self._ended, lambda: not self._waits_for_forgotten_task(manager.task)
+        )
         delays = TASK_RETRY.delays(self._rng)
         while True:
             try:

@@ -5,7 +5,6 @@ from other nodes or the registry.
 """
 
 import asyncio
-from contextlib import suppress
 from pathlib import Path
 
 import structlog
@@ -15,6 +14,7 @@ from agent.images.image import Image
 from agent.images.store import ImageStore
 from agent.images.suspects import Suspect
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.host_problems import HostProblem, Remedy
@@ -57,9 +57,7 @@ class ImageRepair:
                 if not waits:
                     delays = _RETRIES.without_jitter()
                 waits += [until - monotonic() for until, _ in self._notices.values()]
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(min(waits, default=None)):
-                        await wake.wait()
+                await wait_for_event(wake, min(waits, default=None))
         finally:
             self._store.reports.on_lost = lambda: None
 

@@ -16,6 +16,7 @@ from agent.task import state_machine
 from agent.task.state_machine import Outcome, Step
 from agent.task_delays import reporting_delays
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.model.assignment import AssignedTask
@@ -117,9 +118,7 @@ class TaskManager:
 
     async def _wait_for_other_step(self, step: Step) -> None:
         """Wait until the state machine requires a different step."""
-        while self._step() is step:
-            self._changed.clear()
-            await self._changed.wait()
+        await wait_for_condition(self._changed, lambda: self._step() is not step)
 
     async def _pause(self, step: Step, seconds: float) -> None:
         try:
@@ -187,12 +186,7 @@ class TaskManager:
         if self._status.state is not TaskState.RUNNING:
             return
         seconds = ROUTED_DRAIN_SECONDS if self._task.routed else DRAIN_SECONDS
-        try:
-            async with asyncio.timeout(seconds):
-                while not self._task.drained:
-                    self._changed.clear()
-                    await self._changed.wait()
-        except TimeoutError:
+        if not await wait_for_condition(self._changed, lambda: self._task.drained, seconds):
             _log.warning("task not drained in time", task=self._task.id, seconds=seconds)
 
     async def _call_controller(self, step: Step) -> bool:

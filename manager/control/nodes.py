@@ -5,8 +5,6 @@ manager from the Raft members; a promoted node joins them by itself. The leader 
 a node is ready or down.
 """
 
-import asyncio
-import contextlib
 from collections.abc import Callable
 
 import msgspec
@@ -15,6 +13,7 @@ from manager.control.lookup import find_node
 from manager.control.store_writer import StoreWriter
 from manager.store.memory import Memory
 from manager.view import View, is_returning
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.model import plugins
 from shoal.model.changes import Change, Delete, Group, Update
@@ -94,14 +93,11 @@ class Nodes:
     async def _wait_while(
         self, name_or_id: str, holds: Callable[[Node], bool], seconds: float
     ) -> None:
-        with (
-            self._memory.woken_by(Node) as woken,
-            contextlib.suppress(TimeoutError),  # the request is refused then, with the reason
-        ):
-            async with asyncio.timeout(seconds):
-                while holds(find_node(self._memory, name_or_id)):
-                    woken.clear()
-                    await woken.wait()
+        """After a timeout, the request is refused with the reason."""
+        with self._memory.woken_by(Node) as woken:
+            await wait_for_condition(
+                woken, lambda: not holds(find_node(self._memory, name_or_id)), seconds
+            )
 
     def _orphaned(self, task: Task) -> Task:
         now = self._clock.now()

@@ -7,7 +7,7 @@ stays as long as services use it or could roll back to it
 tasks. The store prevents the removal of payloads that are in use.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 
 import msgspec
@@ -43,31 +43,25 @@ class Payloads:
     async def create_secret(self, spec: PayloadSpec) -> SecretID:
         """Create a secret; its data is encrypted before it is stored."""
         check_spec(spec, "secret", SECRET_BYTES)
-        make = self._secret_maker(spec)
-
-        def decide() -> tuple[Group, SecretID]:
-            if any(
-                other.name == spec.name for other in visible_payloads(self._memory.secrets())
-            ):
-                raise already_exists("secret", spec.name)
-            secret = make(spec.name)
-            return Group((Create(secret),), f"secret {spec.name} created"), secret.id
-
-        return await self._writer.write(decide)
+        secret = self._secret_maker(spec)(spec.name)
+        await self._create("secret", secret, self._memory.secrets)
+        return secret.id
 
     async def create_config(self, spec: PayloadSpec) -> ConfigID:
         check_spec(spec, "config", CONFIG_BYTES)
-        make = self._config_maker(spec)
+        config = self._config_maker(spec)(spec.name)
+        await self._create("config", config, self._memory.configs)
+        return config.id
 
-        def decide() -> tuple[Group, ConfigID]:
-            if any(
-                other.name == spec.name for other in visible_payloads(self._memory.configs())
-            ):
-                raise already_exists("config", spec.name)
-            config = make(spec.name)
-            return Group((Create(config),), f"config {spec.name} created"), config.id
+    async def _create(
+        self, kind: str, new: Secret | Config, others: Callable[[], Iterable[Secret | Config]]
+    ) -> None:
+        def decide() -> tuple[Group, None]:
+            if any(other.name == new.name for other in visible_payloads(others())):
+                raise already_exists(kind, new.name)
+            return Group((Create(new),), f"{kind} {new.name} created"), None
 
-        return await self._writer.write(decide)
+        await self._writer.write(decide)
 
     async def update_secret(self, name_or_id: str, spec: PayloadSpec, version: int) -> None:
         """Change the labels or, with `shoal.replace` and new data, replace the secret."""
@@ -119,22 +113,17 @@ class Payloads:
         return Group((Update(changed),), f"{payload.name} updated")
 
     async def remove_secret(self, name_or_id: str) -> None:
-        """Remove a secret that no service uses."""
-
-        def decide() -> tuple[Group, None]:
-            secret = find_secret(self._memory, name_or_id)
-            _check_unused(self._memory, secret)
-            return Group((Delete(secret),), f"secret {secret.name} removed"), None
-
-        await self._writer.write(decide)
+        await self._remove("secret", lambda: find_secret(self._memory, name_or_id))
 
     async def remove_config(self, name_or_id: str) -> None:
-        """Remove a config that no service uses."""
+        await self._remove("config", lambda: find_config(self._memory, name_or_id))
+
+    async def _remove(self, kind: str, find: Callable[[], Secret | Config]) -> None:
+        """Remove a secret or config that no service uses."""
 
         def decide() -> tuple[Group, None]:
-            config = find_config(self._memory, name_or_id)
-            _check_unused(self._memory, config)
-            return Group((Delete(config),), f"config {config.name} removed"), None
+            _check_unused(self._memory, payload := find())
+            return Group((Delete(payload),), f"{kind} {payload.name} removed"), None
 
         await self._writer.write(decide)
 

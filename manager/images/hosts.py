@@ -287,12 +287,9 @@ class ImageHosts:
         ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
         digests = digests[:_LAYERS]
         target = f"{IMAGE_LAYERS.path()}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
-        async with asyncio.TaskGroup() as group:
-            asked = [
-                (host, group.create_task(self._get(host, target, _Layers)))
-                for host in sorted(ready, key=_is_worker)[:_LAYER_HOSTS]
-            ]
-        answers = [(host, told) for host, task in asked if (told := task.result())]
+        hosts = sorted(ready, key=_is_worker)[:_LAYER_HOSTS]
+        asked = await run_all(self._get(host, target, _Layers) for host in hosts)
+        answers = [(host, told) for host, told in zip(hosts, asked, strict=True) if told]
         found = []
         for digest in digests:
             earlier = sorted(
@@ -312,16 +309,12 @@ class ImageHosts:
         Workers are excluded: a compromised one could inject files into every image.
         """
         path = BUILD_STEP_LIST.path()
-        async with asyncio.TaskGroup() as group:
-            asked = [
-                (host, group.create_task(self._get(host, path, list[BuiltStep])))
-                for host in self.managers()
-                if host.id != reader
-            ]
+        hosts = [host for host in self.managers() if host.id != reader]
+        asked = await run_all(self._get(host, path, list[BuiltStep]) for host in hosts)
         return [
             msgspec.structs.replace(step, address=self._address_of(host))
-            for host, answer in asked
-            for step in answer.result() or ()
+            for host, steps in zip(hosts, asked, strict=True)
+            for step in steps or ()
         ]
 
     def silent_since(self, since: float) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.progress import BuildProgress, ProgressStream
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.model.errors import NotFound
 
@@ -75,11 +76,8 @@ class RunningBuilds:
         for build in self._ended:
             if build.request.Ref == build_id:
                 return build
-        try:
-            async with asyncio.timeout(_START_SECONDS):
-                while build_id not in self._builds:
-                    self._started.clear()
-                    await self._started.wait()
-        except TimeoutError as error:
-            raise NotFound(f"no such build: {build_id}") from error
+        if not await wait_for_condition(
+            self._started, lambda: build_id in self._builds, _START_SECONDS
+        ):
+            raise NotFound(f"no such build: {build_id}")
         return self._builds[build_id]

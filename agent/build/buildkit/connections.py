@@ -17,6 +17,7 @@ from typing_extensions import override
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.list_batching import ListBatcher
 from shoal.common.aio.unix_connections import open_unix_streams
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hijack import HijackedResponse
 from shoal.common.engine_http.reverse_proxy import Downstream, PlainUpstream, copy_both_ways
@@ -86,13 +87,10 @@ class Sessions:
         Raises:
             NotFound: it was not opened in time.
         """
-        try:
-            async with asyncio.timeout(_OPEN_SECONDS):
-                while session_id not in self._sessions:
-                    self._opened.clear()
-                    await self._opened.wait()
-        except TimeoutError as error:
-            raise NotFound(f"the client has not opened its session {session_id}") from error
+        if not await wait_for_condition(
+            self._opened, lambda: session_id in self._sessions, _OPEN_SECONDS
+        ):
+            raise NotFound(f"the client has not opened its session {session_id}")
         return self._sessions[session_id]
 
     async def serve(self, client: Downstream, offer: SessionOffer) -> None:

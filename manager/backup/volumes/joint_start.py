@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Iterable
-from contextlib import suppress
 from datetime import datetime
+
+from shoal.common.aio.waiting import wait_for_event
 
 _LONGEST_WAIT_SECONDS = 60.0
 
@@ -25,6 +26,4 @@ class JointStart:
     async def wait(self, key: str) -> None:
         """Wait until the others are ready too, but not for a node that does not answer."""
         self.leave(key)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_LONGEST_WAIT_SECONDS):
-                await self._complete.wait()
+        await wait_for_event(self._complete, _LONGEST_WAIT_SECONDS)
