@@ -12,7 +12,7 @@ from datetime import datetime
 
 import msgspec
 
-from manager.control.lookup import find_config, find_secret, visible_payloads
+from manager.control.lookup import P, find_config, find_secret, visible_payloads
 from manager.control.store_writer import StoreWriter
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
@@ -53,9 +53,7 @@ class Payloads:
         await self._create("config", config, self._memory.configs)
         return config.id
 
-    async def _create(
-        self, kind: str, new: Secret | Config, others: Callable[[], Iterable[Secret | Config]]
-    ) -> None:
+    async def _create(self, kind: str, new: P, others: Callable[[], Iterable[P]]) -> None:
         def decide() -> tuple[Group, None]:
             if any(other.name == new.name for other in visible_payloads(others())):
                 raise already_exists(kind, new.name)

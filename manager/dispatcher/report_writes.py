@@ -3,22 +3,13 @@
 from collections.abc import Sequence
 
 from manager.store.codec import RoutesRecord, encode
-from manager.store.keys import (
-    describe_key,
-    machine_key,
-    mesh_report_key,
-    replication_key,
-    routes_key,
-    volume_details_key,
-    volumes_key,
-    written_volumes_key,
-)
+from manager.store.keys import describe_key, object_key, routes_key
 from manager.store.kv import Put
 from manager.view import View, mesh_of
 from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport, NodeMeshReport
-from shoal.model.objects import NodeReport
+from shoal.model.objects import KeyedObject, NodeReport
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import MachineReport, NodeMachine
 from shoal.model.validate.mesh import usable_report
@@ -68,11 +59,10 @@ def _description_writes(
         names = VolumeReport(local=volumes.local, other=volumes.other)
         record = NodeVolumes(id=NodeVolumes.id_for(node), report=names)
         details = NodeVolumeDetails(id=NodeVolumeDetails.id_for(node), details=volumes.details)
-        writes.append(Put(volumes_key(node).encode(), encode(record)))
-        writes.append(Put(volume_details_key(node).encode(), encode(details)))
+        writes += _put(record), _put(details)
     if volumes is not None and volumes.written:  # what an earlier report says stays true
         written = NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(node), names=volumes.written)
-        writes.append(Put(written_volumes_key(node).encode(), encode(written)))
+        writes.append(_put(written))
     return writes
 
 
@@ -82,7 +72,7 @@ def _mesh_writes(view: View, node: NodeID, report: MeshReport | None) -> list[Pu
         return []
     usable = usable_report(report, settings.subnet)
     record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=usable)
-    return [Put(mesh_report_key(node).encode(), encode(record))]
+    return [_put(record)]
 
 
 def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
@@ -95,7 +85,7 @@ def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -
     record = NodeReplication(
         id=NodeReplication.id_for(node), report=report, incarnation=incarnation
     )
-    return [Put(replication_key(node).encode(), encode(record))]
+    return [_put(record)]
 
 
 def _machine_writes(
@@ -106,4 +96,8 @@ def _machine_writes(
         return []
     session = session if report is not None and report.is_shutting_down else ""
     record = NodeMachine(id=NodeMachine.id_for(node), report=report, session=session)
-    return [Put(machine_key(node).encode(), encode(record))]
+    return [_put(record)]
+
+
+def _put(record: KeyedObject) -> Put:
+    return Put(object_key(record).encode(), encode(record))

@@ -32,7 +32,7 @@ that is restarting. The logs have none either, and managers do not load them int
 from datetime import UTC, datetime, timedelta
 
 from shoal.model.defaults import ingress_ports
-from shoal.model.mesh import MeshMember, NodeMeshReport
+from shoal.model.mesh import MeshMember
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -46,11 +46,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.releases import ClusterFormat
-from shoal.model.replication.reports import NodeReplication
-from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.network import HOST_NETWORK
-from shoal.model.volumes.locations import NodeVolumeDetails, NodeVolumes
-from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"
@@ -97,30 +93,6 @@ def describe_key(node: str) -> str:
 
 def routes_key(node: str) -> str:
     return f"{ROOT}routes/{node}"
-
-
-def volumes_key(node: str) -> str:
-    return ROOT + NodeVolumes.id_for(node)
-
-
-def replication_key(node: str) -> str:
-    return ROOT + NodeReplication.id_for(node)
-
-
-def volume_details_key(node: str) -> str:
-    return ROOT + NodeVolumeDetails.id_for(node)
-
-
-def written_volumes_key(node: str) -> str:
-    return ROOT + NodeWrittenVolumes.id_for(node)
-
-
-def mesh_report_key(node: str) -> str:
-    return ROOT + NodeMeshReport.id_for(node)
-
-
-def machine_key(node: str) -> str:
-    return ROOT + NodeMachine.id_for(node)
 
 
 SESSIONS = f"{ROOT}session/"

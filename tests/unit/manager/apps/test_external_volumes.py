@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from manager.store.codec import encode
-from manager.store.keys import volumes_key
+from manager.store.keys import object_key
 from manager.store.kv import Put
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
@@ -25,7 +25,7 @@ async def report(shop: AppCluster, **hosts: VolumeReport) -> None:
     for node in list(shop.memory.nodes()):
         volumes = hosts.get(node.hostname, VolumeReport())
         record = NodeVolumes(id=NodeVolumes.id_for(node.id), report=volumes)
-        put = Put(volumes_key(node.id).encode(), encode(record))
+        put = Put(object_key(record).encode(), encode(record))
         await shop.manager.etcd.client().txn((), (put,))
 
 

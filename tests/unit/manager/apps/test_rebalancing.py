@@ -31,7 +31,7 @@ async def deploy(shop: AppCluster, document) -> None:
         record = NodeVolumeDetails(
             id=NodeVolumeDetails.id_for(node.id), details=VolumeDetails()
         )
-        put = Put(keys.volume_details_key(node.id).encode(), encode(record))
+        put = Put(keys.object_key(record).encode(), encode(record))
         await shop.manager.etcd.client().txn((), (put,))
     assert (await shop.deploy(document)).succeeded
 

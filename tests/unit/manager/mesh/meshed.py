@@ -62,7 +62,7 @@ async def report_paths(manager: Manager, node: NodeID, seen: dict[str, str]) -> 
     """Store a node's direct paths, as its session does."""
     paths = tuple(SeenEndpoint(peer=peer, endpoint=endpoint) for peer, endpoint in seen.items())
     record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=MeshReport(seen=paths))
-    await manager.kv.txn((), (Put(keys.mesh_report_key(node).encode(), encode(record)),))
+    await manager.kv.txn((), (Put(keys.object_key(record).encode(), encode(record)),))
     await manager.barrier.wait()
 
 
