@@ -12,7 +12,7 @@ from datetime import datetime
 
 import msgspec
 
-from manager.control.lookup import P, find_config, find_secret, visible_payloads
+from manager.control.lookup import find_config, find_secret, visible_payloads
 from manager.control.store_writer import StoreWriter
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
@@ -44,18 +44,20 @@ class Payloads:
         """Create a secret; its data is encrypted before it is stored."""
         check_spec(spec, "secret", SECRET_BYTES)
         secret = self._secret_maker(spec)(spec.name)
-        await self._create("secret", secret, self._memory.secrets)
+        await self._create("secret", secret, lambda: visible_payloads(self._memory.secrets()))
         return secret.id
 
     async def create_config(self, spec: PayloadSpec) -> ConfigID:
         check_spec(spec, "config", CONFIG_BYTES)
         config = self._config_maker(spec)(spec.name)
-        await self._create("config", config, self._memory.configs)
+        await self._create("config", config, lambda: visible_payloads(self._memory.configs()))
         return config.id
 
-    async def _create(self, kind: str, new: P, others: Callable[[], Iterable[P]]) -> None:
+    async def _create(
+        self, kind: str, new: Secret | Config, others: Callable[[], Iterable[Secret | Config]]
+    ) -> None:
         def decide() -> tuple[Group, None]:
-            if any(other.name == new.name for other in visible_payloads(others())):
+            if any(other.name == new.name for other in others()):
                 raise already_exists(kind, new.name)
             return Group((Create(new),), f"{kind} {new.name} created"), None
 
