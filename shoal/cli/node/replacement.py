@@ -12,6 +12,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower, write_rest
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, update_cluster
 from shoal.cli.cluster.enrollment import Recruit
@@ -157,7 +158,8 @@ async def _remove_lost(
 ) -> None:
     if (lost := replacement.lost) is not None:
         # The manager refuses if the node has returned, or if the quorum needs it.
-        await cluster.send("POST", NODE_REMOVE.path(id=lost.id))
+        removal = partial(cluster.send, "POST", NODE_REMOVE.path(id=lost.id))
+        await write_rest(removal, "The new node has joined")
         update_cluster(cluster_id, partial(forget_node, lost.id))
 
 
@@ -187,9 +189,9 @@ async def _edit_labels(
 ) -> None:
     """The leader may label a new node at the same time."""
     for is_last in (False, False, True):
-        node = await inspect_node(cluster, node_id)
+        node = await Follower().ask(inspect_node, cluster, node_id)
         try:
-            await set_labels(cluster, node, edit(node.spec.labels))
+            await Follower().ask(set_labels, cluster, node, edit(node.spec.labels))
         except OutOfSequence:
             if is_last:
                 raise

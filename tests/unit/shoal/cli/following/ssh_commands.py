@@ -3,6 +3,7 @@
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 from msgspec.structs import replace
 
 from shoal.cli.apps.display import PlainDisplay
@@ -11,11 +12,12 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
 from shoal.cli.cluster import create, enrollment, lost_quorum, recreation, upgrade
 from shoal.cli.cluster.from_backup import Backup
+from shoal.cli.cluster.nodes import Node
 from shoal.cli.cluster.progress import HostProgress
 from shoal.cli.migrate import inventory, services
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.progress import Phase, Progress
-from shoal.cli.node import add, repair
+from shoal.cli.node import add, repair, replacement
 from shoal.model.api import docker_routes as docker
 from shoal.model.api import git_routes as git
 from shoal.model.api import shoal_routes as api
@@ -100,6 +102,13 @@ async def _add(client: Client) -> None:
         client, "c", _host(client)
     )
     await add._warn_of_layout(client, {}, {"m1"}, has_mesh=True)
+
+
+async def _replace(client: Client) -> None:
+    lost, new = (msgspec.convert(node, Node) for node in (M1, W1))
+    plan = SimpleNamespace(lost=lost, role="manager", recruit=_host(client))
+    for step in (replacement._copy_labels, replacement._remove_lost, replacement._take_role):
+        await step(client, "c", plan, new, _progress())
 
 
 async def _recreate(client: Client) -> None:
@@ -190,6 +199,22 @@ OVER_SSH = [
         },
         "Ready",
         _add,
+    ),
+    Row(
+        "node add --replace",
+        None,
+        {
+            docker.NODE_INSPECT: (
+                W1,
+                W1,
+                *[node_json("w1", "manager")] * 2,
+                node_json("w1", "manager", is_member=True),
+            ),
+            docker.NODE_UPDATE: {},
+            api.NODE_REMOVE: {},
+        },
+        "Replaced",
+        _replace,
     ),
     Row(
         "cluster upgrade",
