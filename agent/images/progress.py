@@ -1,4 +1,4 @@
-"""Reports the progress of pulls and pushes, and runs their parts concurrently."""
+"""Reports the progress of pulls and pushes."""
 
 import asyncio
 from collections.abc import Callable, Coroutine

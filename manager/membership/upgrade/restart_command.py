@@ -16,6 +16,7 @@ from manager.membership.port_probe import is_listening
 from manager.membership.upgrade.restart_lock import RestartTurn
 from manager.store.etcd import connect
 from manager.store.kv import KV
+from shoal.common.aio.concurrent import first_error
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import is_locked
@@ -28,7 +29,7 @@ from shoal.common.host.systemd_unit import (
 )
 from shoal.common.host.unit_restart import restart_unit
 from shoal.common.log import set_up_logging
-from shoal.model.errors import FailedPrecondition, Unavailable, first_of
+from shoal.model.errors import FailedPrecondition, Unavailable
 
 _STATUS_ATTEMPTS = 10
 
@@ -51,11 +52,10 @@ def run(arguments: argparse.Namespace) -> int:
         if arguments.now or not has_member or not main_pid():
             restart_unit(config)
         else:
-            asyncio.run(_restart_in_turn(config))
+            with first_error():
+                asyncio.run(_restart_in_turn(config))
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
-    except ExceptionGroup as group:
-        raise first_of(group) from None
     return 0
 
 

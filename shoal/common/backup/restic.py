@@ -19,6 +19,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.concurrent import first_error
 from shoal.common.backup.restic_cache import prepare_cache, trim_cache
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import (
@@ -27,7 +28,7 @@ from shoal.common.linux.background_work import (
     RankedProgram,
     ranked_program,
 )
-from shoal.model.errors import FailedPrecondition, first_of
+from shoal.model.errors import FailedPrecondition
 
 _LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
 _TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
@@ -135,34 +136,32 @@ class Restic:
         environment = {"RESTIC_REPOSITORY": self._url, "RESTIC_PASSWORD": self._key}
         environment |= {"PATH": os.environ.get("PATH", os.defpath), **directories, **_TUNING}
         try:
-            async with (
-                ranked_program(self._rank) as ranked,
-                child_process(
-                    *(
-                        *_LAUNCHER,
-                        *ranked.launcher,
-                        *wrapper,
-                        program,
-                        *self._flags,
-                        *arguments,
-                    ),
-                    kill_seconds=_KILL_SECONDS,
-                    stdin=DEVNULL if stdin is None else PIPE,
-                    stdout=PIPE,
-                    stderr=PIPE,
-                    env=environment,
-                    cwd=cwd,
-                ) as process,
-                asyncio.TaskGroup() as group,
-            ):
-                errors = group.create_task(_tail(process), name="restic errors")
-                feeding = group.create_task(_feed(process, stdin), name="restic input")
-                yield _checked_output(process, ranked, arguments[0], errors)
-                feeding.cancel()
-                errors.cancel()
-        except ExceptionGroup as errors_of_tasks:
-            error = first_of(errors_of_tasks)
-            raise error from error.__cause__
+            with first_error():
+                async with (
+                    ranked_program(self._rank) as ranked,
+                    child_process(
+                        *(
+                            *_LAUNCHER,
+                            *ranked.launcher,
+                            *wrapper,
+                            program,
+                            *self._flags,
+                            *arguments,
+                        ),
+                        kill_seconds=_KILL_SECONDS,
+                        stdin=DEVNULL if stdin is None else PIPE,
+                        stdout=PIPE,
+                        stderr=PIPE,
+                        env=environment,
+                        cwd=cwd,
+                    ) as process,
+                    asyncio.TaskGroup() as group,
+                ):
+                    errors = group.create_task(_tail(process), name="restic errors")
+                    feeding = group.create_task(_feed(process, stdin), name="restic input")
+                    yield _checked_output(process, ranked, arguments[0], errors)
+                    feeding.cancel()
+                    errors.cancel()
         finally:
             await asyncio.to_thread(trim_cache, self._state)
 
