@@ -1,7 +1,7 @@
 """Finds host-level resources that a spec does not reveal: volumes, networks and ports."""
 
 import asyncio
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable
 from typing import TypeVar
 
 import msgspec
@@ -9,6 +9,7 @@ import msgspec
 from manager.access.control import AccessControl
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
+from manager.agents.node_queries import VolumeList
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
@@ -37,17 +38,6 @@ class _Network(msgspec.Struct, frozen=True, rename="pascal"):
     driver: str = ""
 
 
-class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
-    name: str
-    driver: str = ""
-    options: Mapping[str, str] | None = None
-    labels: Mapping[str, str] | None = None
-
-
-class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
-    volumes: tuple[_Volume, ...] | None
-
-
 class HostResources:
     """Finds the ports, volumes and networks whose use counts as a host privilege."""
 
@@ -74,7 +64,7 @@ class HostResources:
             return found
         # Reports are up to a heartbeat old, and earlier versions send none.
         self._check_absent_nodes(wanted)
-        lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
+        lists = await self._ask_hosts("volumes", VolumeList, "are host mounts")
         volumes = (volume for answer in lists for volume in answer.volumes or ())
         mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
         return _described(mounts, wanted)
@@ -85,7 +75,7 @@ class HostResources:
 
     async def volume_apps(self) -> list[tuple[str, str]]:
         """Return the name and the app of each volume on the ready nodes."""
-        lists = await self._ask_hosts("volumes", _VolumeList, "belong to other apps")
+        lists = await self._ask_hosts("volumes", VolumeList, "belong to other apps")
         return [
             (v.name, app_of(v.labels or {})) for answer in lists for v in answer.volumes or ()
         ]

@@ -22,6 +22,21 @@ class _Version(msgspec.Struct, frozen=True, rename="pascal"):
     git_commit: str
 
 
+class ListedVolume(msgspec.Struct, frozen=True, rename="pascal"):
+    """A volume in `VolumeList`."""
+
+    name: str
+    driver: str = ""
+    options: Mapping[str, str] | None = None
+    labels: Mapping[str, str] | None = None
+
+
+class VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
+    """A node's answer to `GET /volumes`."""
+
+    volumes: tuple[ListedVolume, ...] | None
+
+
 class NodeQueries:
     """Sends GETs to nodes with limited concurrency; `seconds` excludes time in the queue."""
 

@@ -14,6 +14,7 @@ import msgspec
 from manager.access.deployer_images import record_key
 from manager.access.ownership import has_traces, kept_specs, services_of
 from manager.agents.connector import AgentConnector
+from manager.agents.node_queries import VolumeList
 from manager.agents.node_requests import call_node, remove_volume
 from manager.apps.commands.removal import AppRemover
 from manager.control.operations import Operations
@@ -49,14 +50,6 @@ _LONGEST_SLEEP = 600.0
 _AGAIN_SECONDS, _NODE_DOWN_SECONDS, _REPORT_SECONDS = 1.0, 10.0, 30.0
 _BATCH = 100
 _Record = TypeVar("_Record", OutdatedCopy, VolumeClaim)
-
-
-class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
-    name: str
-
-
-class _Volumes(msgspec.Struct, frozen=True, rename="pascal"):
-    volumes: tuple[_Volume, ...] | None = None
 
 
 class ReviewRemoval:
@@ -131,7 +124,7 @@ class ReviewRemoval:
         filters = msgspec.json.encode({"label": [f"{APP_LABEL}={app}"]}).decode()
         target = build_target("/volumes", query={"filters": filters})
         listed = await call_node(self._agents, node, "GET", target)
-        names = {one.name for one in msgspec.json.decode(listed, type=_Volumes).volumes or ()}
+        names = {one.name for one in msgspec.json.decode(listed, type=VolumeList).volumes or ()}
         # Anonymous volumes have no label, so `AppRemover` has recorded them.
         copies = _of_services(self._view, OutdatedCopy, app)
         names |= {copy.volume for copy in copies if copy.node_id == node.id}

@@ -5,14 +5,14 @@ options without their values, which may be passwords.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from shlex import join, quote
 from typing import NamedTuple
 from urllib.parse import urlencode
 
 import msgspec
 
-from manager.agents.node_queries import AskAgent
+from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
@@ -37,17 +37,6 @@ class Mismatch(NamedTuple):
 
     sentence: str
     is_new: bool
-
-
-class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
-    name: str
-    driver: str = ""
-    options: Mapping[str, str] | None = None
-    labels: Mapping[str, str] | None = None
-
-
-class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
-    volumes: tuple[_Volume, ...] | None
 
 
 class _Declared(NamedTuple):
@@ -100,26 +89,26 @@ def _driver(name: str) -> str:
 
 async def _volumes_of(
     node: Node, declared: Sequence[_Declared], ask: AskAgent
-) -> list[_Volume] | None:
+) -> list[ListedVolume] | None:
     """List a node's matching volumes; None if the node does not respond."""
     if node.state is not NodeState.READY:
         return None
     patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
-    found: list[_Volume] = []
+    found: list[ListedVolume] = []
     try:
         async with awake_timeout(_ANSWER_SECONDS):
             for start in range(0, len(patterns), _NAMES_IN_A_REQUEST):
                 names = {"name": patterns[start : start + _NAMES_IN_A_REQUEST]}
                 query = urlencode({"filters": msgspec.json.encode(names)})
                 _, body = await ask(node.id, f"/volumes?{query}", {})
-                found += msgspec.json.decode(body, type=_VolumeList).volumes or ()
+                found += msgspec.json.decode(body, type=VolumeList).volumes or ()
     except (ClusterError, TimeoutError, msgspec.MsgspecError):
         return None
     return found
 
 
 def _mismatch(
-    view: View, declared: _Declared, answers: Sequence[tuple[Node, list[_Volume] | None]]
+    view: View, declared: _Declared, answers: Sequence[tuple[Node, list[ListedVolume] | None]]
 ) -> Mismatch | None:
     copies: list[tuple[str, str]] = []
     differences: set[str] = set()
@@ -155,17 +144,17 @@ def _stop_commands(view: View, source: str) -> Iterator[str]:
             yield f"docker service scale {name}=0" if keeps else f"docker service rm {name}"
 
 
-def _last_known(view: View, node: Node, declared: _Declared) -> list[_Volume]:
+def _last_known(view: View, node: Node, declared: _Declared) -> list[ListedVolume]:
     """Guess an unresponsive node's volumes from its last report and the stored spec."""
     report, before = report_of(view, node.id), declared.before
     if before is None:
         return []
     labels = {APP_LABEL: declared.app}
     names = (*report.local, *report.other)
-    return [_Volume(name, before.name, before.options, labels) for name in names]
+    return [ListedVolume(name, before.name, before.options, labels) for name in names]
 
 
-def _differences(declared: _Declared, volume: _Volume) -> Iterator[str]:
+def _differences(declared: _Declared, volume: ListedVolume) -> Iterator[str]:
     wanted, options = declared.wanted, volume.options or {}
     is_of_app = app_of(volume.labels or {}) == declared.app
     if not is_of_app and (wanted == _PLAIN or "{{" in declared.source):
