@@ -419,7 +419,8 @@ def test_removal_keeps_the_volumes_of_an_app_with_a_longer_name(has_user: bool):
         user = AppUser(id=AppUser.id_for("u"), name="u", role=Role.DEPLOYER, apps=(other,))
         await manager.create(copy := kept_volume(f"{other}_db", "data"), *[user] * has_user)
         await reviews.end()
-        with patch.object(Agent, "fetch", autospec=True, return_value=(200, b"{}")) as fetch:
+        answer = 200, b'{"Volumes": []}'
+        with patch.object(Agent, "fetch", autospec=True, return_value=answer) as fetch:
             async with reviews.leading():
                 await asyncio.sleep(300)
         assert not reviews.memory.keyed(ReviewApp, NAME)
