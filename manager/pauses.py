@@ -105,12 +105,10 @@ def pause(view: View, now: datetime) -> Iterator[Change]:
     """A step of `shoal restore`."""
     for record in (record for row in RESTORABLE for record in row.subjects(view)):
         if not isinstance(record, DnsZone):
-            yield Update(replace(record, is_restored=True))
+            yield Update(replace(record, is_restored=True, updated_at=now))
         elif not record.is_paused:  # an admin's own pause stays what it is
             yield Update(replace(record, is_paused=True, is_restored=True, updated_at=now))
-    for review in REVIEW_EXPIRY.subjects(
-        view
-    ):  # a deploy since the backup may have extended it
+    for review in REVIEW_EXPIRY.subjects(view):  # a later deploy may have extended it
         yield Update(replace(review, expires=now + LIFETIME))
     yield from map(Delete, view.all_keyed(DnsAddresses))
 

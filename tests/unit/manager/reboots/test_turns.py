@@ -22,7 +22,14 @@ from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Decision, Group
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import EngineDescription, ManagerInfo, NodeDescription, UpdateStatus
-from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
+from shoal.model.reboots import (
+    QUEUE,
+    QueueState,
+    RebootPhase,
+    RebootSchedule,
+    RollingReboot,
+    Selection,
+)
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig
@@ -270,6 +277,7 @@ def test_restore_pauses_the_schedule_until_it_is_set_again() -> None:
     view.put(requests.new_schedule(view, request, at(0)))
     for step in steps(view, {}, (), "m1", ManagerInfo(addr="m1"), 2, at(60)):
         settle(view, Decision(groups=(Group(tuple(step(view))),)))
+    assert [record.updated_at for record in view.all_keyed(RebootSchedule)] == [at(60)]
     command = "shoal node reboot host-w1 --schedule '0 4 * * *'"
     (problem,) = reboot_problems(view, at(60))
     assert problem.actions[0].command == command
