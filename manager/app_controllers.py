@@ -61,8 +61,8 @@ def canaries(m: ManagerParts, c: Context) -> Reconcile:
         operations=m.operations,
         clock=m.clock,
         read_traffic=m.traffic.read,
-        probe=partial(probe_sides, m.memory, m.env.agents),
-        await_routes=partial(await_canary_routes, m.memory, m.env.agents),
+        probe=partial(probe_sides, m.memory, m.env.ask_agent),
+        await_routes=partial(await_canary_routes, m.memory, m.env.ask_agent),
         ask_agent=m.env.ask_agent,
     )
     return Canaries(tools, c.jobs).reconcile

@@ -1,11 +1,8 @@
 """Asks an ingress node to send GETs to the old and the new version of a canary."""
 
-from functools import partial
 from urllib.parse import urlencode
 
-from manager.agents.agent_http import get
-from manager.agents.connector import AgentConnector
-from manager.agents.node_queries import NodeQueries
+from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.ingress.traefik_service import ingress_nodes
 from manager.view import View
 from shoal.common.aio.concurrent import run_by_key
@@ -19,7 +16,7 @@ _NODES_TRIED = 3
 
 
 async def probe_sides(
-    view: View, agents: AgentConnector, service: Service, *, new: int, old: int
+    view: View, ask: AskAgent, service: Service, *, new: int, old: int
 ) -> ProbeStatuses:
     """Return the statuses of up to `new` and `old` GETs of the service's URL.
 
@@ -30,7 +27,7 @@ async def probe_sides(
         Unavailable: no node could send them.
     """
     query = urlencode({"service": service.id, "new": new, "old": old})
-    queries, reason = NodeQueries(partial(get, agents), _SECONDS), "no node runs the ingress"
+    queries, reason = NodeQueries(ask, _SECONDS), "no node runs the ingress"
     nodes = sorted(ingress_nodes(view), key=lambda node: node.lost_since is not None)
     for node in nodes[:_NODES_TRIED]:
         try:
@@ -41,12 +38,10 @@ async def probe_sides(
     raise Unavailable(f"cannot probe service {service.spec.name}: {reason}")
 
 
-async def await_canary_routes(
-    view: View, agents: AgentConnector, service: Service
-) -> list[str]:
+async def await_canary_routes(view: View, ask: AskAgent, service: Service) -> list[str]:
     """Wait until each Traefik reaches the new version; return the nodes that did not."""
     target = f"{CANARY_PROBE.path()}?{urlencode({'service': service.id, 'new': 1, 'old': 0})}"
-    queries = NodeQueries(partial(get, agents), _SECONDS)
+    queries = NodeQueries(ask, _SECONDS)
     probes = await run_by_key(
         (node.name, queries.read_or_none(node.id, target, ProbeStatuses))
         for node in ingress_nodes(view)

@@ -16,7 +16,7 @@ from manager.backup.recreation.old_nodes import old_id, old_name
 from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
-from manager.orchestration.scheduler.volume_claims import shared_plugins
+from manager.orchestration.scheduler.volume_claims import claim_of, shared_plugins
 from manager.store.keyed_changes import delete, insert, put
 from manager.view import View, adopted_volumes, is_stopped
 from shoal.model.alerts import Alert, AlertTimers
@@ -49,7 +49,6 @@ from shoal.model.volumes.locations import (
     AnonymousVolumes,
     OutdatedCopy,
     VolumeClaim,
-    claim_name,
 )
 
 Step = Callable[[View], Iterable[Change]]
@@ -97,8 +96,8 @@ def record_of(mark: str, taken_at: datetime, at: datetime | None, now: datetime)
 def _claim_unclaimed(view: View, now: datetime) -> Iterator[Change]:
     """Cover the tasks that were about to start: their volumes may have later backups."""
     claimed, is_shared = {c.volume for c in view.all_keyed(VolumeClaim)}, shared_plugins(view)
-    claims = {
-        claim_name(service.spec.name, task.slot, volume): (service, task, volume, node)
+    claims = (
+        claim_of(service, task, volume, node, now)
         for service in view.services()
         if not is_temporary(service.spec.labels)
         for task in view.tasks_of_service(service.id)
@@ -106,20 +105,8 @@ def _claim_unclaimed(view: View, now: datetime) -> Iterator[Change]:
         if task.node_id is not None and (node := view.node(task.node_id)) is not None
         for volume in volumes_of_task(task, service.spec, is_shared)
         if volume not in claimed
-    }
-    for name, (service, task, volume, node) in claims.items():
-        yield insert(
-            VolumeClaim(
-                id=VolumeClaim.id_for(name),
-                updated_at=now,
-                service=service.spec.name,
-                slot=task.slot,
-                volume=volume,
-                node_id=node.id,
-                hostname=node.name,
-                task_created_at=task.created_at,
-            )
-        )
+    )
+    return map(insert, {claim.id: claim for claim in claims}.values())
 
 
 def _excluded(view: View) -> dict[str, str]:

@@ -21,7 +21,7 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node, Service, Task
 from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.spec.service import ServiceSpec
@@ -106,16 +106,23 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
             if node is None or volume in report_of(view, node.id).other:
                 continue
             if task.slot and has_started(task):
-                yield VolumeClaim(
-                    id=VolumeClaim.id_for(claim_name(service.spec.name, task.slot, volume)),
-                    updated_at=now,
-                    service=service.spec.name,
-                    slot=task.slot,
-                    volume=volume,
-                    node_id=node.id,
-                    hostname=node.name,
-                    task_created_at=task.created_at,
-                )
+                yield claim_of(service, task, volume, node, now)
+
+
+def claim_of(
+    service: Service, task: Task, volume: str, node: Node, now: datetime
+) -> VolumeClaim:
+    """Return the claim that ties a task's slot to the node of its volume."""
+    return VolumeClaim(
+        id=VolumeClaim.id_for(claim_name(service.spec.name, task.slot, volume)),
+        updated_at=now,
+        service=service.spec.name,
+        slot=task.slot,
+        volume=volume,
+        node_id=node.id,
+        hostname=node.name,
+        task_created_at=task.created_at,
+    )
 
 
 def awaited_volumes(
