@@ -25,11 +25,12 @@ from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
 from shoal.cli.apps.file_rows import FileRows
+from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.last_cluster import Visit, check_cluster
 from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
-from shoal.cli.apps.report import report
+from shoal.cli.apps.report import report, warn
 from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
@@ -127,9 +128,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_canary_arguments(parser, can_hold=True)
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
+    parser.set_defaults(action=_run)
+    add_json_result(parser)
 
 
-def run(arguments: argparse.Namespace) -> int:
+def _run(arguments: argparse.Namespace) -> int:
     if conflict := _conflict_of_flags(arguments):
         say(f"shoal deploy: error: {conflict}")
         return 2
@@ -139,10 +142,13 @@ def run(arguments: argparse.Namespace) -> int:
         if error.app and not arguments.dry_run and arguments.review is None:
             connect_and_note(arguments, error.app)
         raise
+    current_result().app = folder.name
     return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
 
 
 def _conflict_of_flags(arguments: argparse.Namespace) -> str:
+    if arguments.watch and arguments.json:
+        return "--watch cannot be combined with --json"
     if arguments.watch and arguments.canary.holds:
         return "--watch cannot be combined with --canary or --preview"
     if arguments.review is None:
@@ -188,7 +194,7 @@ async def deploy_folder(
         ):
             project = await (review or folder).load(client)
             for warning in reversed(warning_notices(project.warnings)):
-                at_end.callback(say, warning)
+                at_end.callback(warn, warning)
             project = caller.adapt(await _prepared(project, client, options))
             project = await asyncio.to_thread(review.adapt, project) if review else project
         if options.dry_run:
@@ -311,12 +317,19 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
     if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
         print("The ingress would be enabled and use ports 80 and 443 on every node.")
-    print("This was a dry run: nothing was built or changed.", flush=True)
+    output = current_result()
+    output.app, output.result, output.plan = project.name, "planned", plan
+    output.summary = "This was a dry run: nothing was built or changed."
+    print(output.summary, flush=True)
     for warning in filter(is_warning, plan.notices):
-        say(warning)
+        warn(warning)
     for risk in plan.risks:
         print(printable(risk.warning), flush=True)
-    return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
+        output.warnings.append(risk.message)
+    if any(change.unplaced or change.obstacles for change in plan.changes):
+        output.result, output.summary = "refused", "Some tasks could not start: see the plan."
+        return 1
+    return 0
 
 
 async def _watch(

@@ -6,9 +6,11 @@ from collections.abc import Awaitable, Iterable
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
 from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
 from shoal.cli.apps.rollout import RolloutClient
@@ -19,6 +21,7 @@ from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
 from shoal.model.api.route import Route
+from shoal.model.apps.warnings import warning_of
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.port_ranges import with_ranges
 
@@ -40,11 +43,21 @@ async def roll_out(
 
 async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
     """Await the rollout, report its result (even if cancelled), return the status."""
+    output = current_result()
+    output.app = rollout.app
     try:
         return await _report_result(rollout, work)
     finally:
+        if rollout.has_begun and not isinstance(rollout.outcome, Verdict):
+            output.result, output.changed = "unknown", True
         for warning in dict.fromkeys(rollout.warnings):
-            say(warning)
+            warn(warning)
+
+
+def warn(notice: str) -> None:
+    """Print the notice of a warning, and add it to the result."""
+    current_result().warnings.append(warning_of(notice))
+    say(notice)
 
 
 async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
@@ -61,11 +74,15 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         raise
     except ClusterError as error:
         rollout.outcome = error
+        current_result().note_error(error)
         say(f"shoal: {error}")
         if isinstance(error, BuildFailed):
+            current_result().code = "BuildFailed"
+            _note_failure(ServiceFailure(service=error.service, message=str(error)))
             _quote(error.last_lines)
         await _print_current_state(rollout)
         return 1
+    current_result().note_verdict(verdict)
     if verdict.succeeded:
         print_results(verdict.canaries)
         print(printable(verdict.summary))
@@ -94,6 +111,7 @@ def _print_addresses(status: AppStatus) -> None:
 
 
 def _print_status(status: AppStatus) -> None:
+    current_result().status = status
     if status.services:
         print_services(status.services)
         if any(service.canary for service in status.services):
@@ -121,6 +139,7 @@ async def _print_failure(client: Client, failure: ServiceFailure, verdict: Verdi
         canary.service == failure.service and canary.phase in FAILED_PHASES
         for canary in verdict.canaries
     )
+    _note_failure(failure)
     place = f" on {failure.node}" if failure.node else ""
     say(f"\n{failure.service}{place}: {failure.message}")
     service = next(
@@ -158,6 +177,14 @@ async def _print_last_output(client: Client, service: ServiceStatus, task_id: st
         _quote(checks[-1].get("Output", "").splitlines()[-_LOG_LINES:])
 
 
+def _note_failure(failure: ServiceFailure) -> None:
+    current_result().failures.append(replace(failure, log_lines=()))
+
+
 def _quote(lines: Iterable[str]) -> None:
+    """Print output that explains the last failure, and add it to that failure."""
+    failures = current_result().failures
     for line in lines:
+        if failures:
+            failures[-1] = replace(failures[-1], log_lines=(*failures[-1].log_lines, line))
         say(f"  | {line}")

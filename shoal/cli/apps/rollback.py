@@ -12,6 +12,7 @@ from shoal.cli.apps.app_selection import (
 )
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.history import version_number
+from shoal.cli.apps.json_result import add_json_result
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
@@ -35,6 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_rollout_arguments(parser)
     add_app_argument(parser)
     set_action(parser, _main)
+    add_json_result(parser)
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:

@@ -30,3 +30,7 @@ def warning_notices(warnings: Iterable[str]) -> tuple[str, ...]:
 
 def is_warning(notice: str) -> bool:
     return notice.startswith(_PREFIX)
+
+
+def warning_of(notice: str) -> str:
+    return notice.removeprefix(_PREFIX)

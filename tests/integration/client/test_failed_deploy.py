@@ -52,7 +52,8 @@ async def test_failure_is_noted_once(files, flags, apps, tmp_path_factory, monke
     def run() -> int:
         deploy.add_arguments(parser)
         try:
-            return deploy.run(parser.parse_args(["-H", f"unix://{folder}.sock", *flags]))
+            arguments = parser.parse_args(["-H", f"unix://{folder}.sock", *flags])
+            return arguments.action(arguments)
         except ClusterError:
             return 1
 
