@@ -46,6 +46,7 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
+from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
@@ -156,6 +157,8 @@ KINDS = (
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(VersionBackups, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),

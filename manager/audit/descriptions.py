@@ -45,6 +45,7 @@ from shoal.model.backup import LastBackup
 from shoal.model.backup_passphrases import FormerSchedule
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
@@ -100,7 +101,7 @@ class Description(NamedTuple):
 
 
 _NOT_LOGGED = (
-    *(AppPlacement, PortAddresses),
+    *(AppPlacement, PortAddresses, DataWork, VersionBackups),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
     *(AppBinds, AddressPlan, AppEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),

@@ -27,6 +27,7 @@ from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.data_work import DataWork
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
@@ -64,7 +65,7 @@ _KINDS: dict[type[StoredObject], str] = {
 }
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
-    *(SpecJournal, AppEdits, VersionNote, WithheldSettings),
+    *(SpecJournal, AppEdits, VersionNote, WithheldSettings, DataWork),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

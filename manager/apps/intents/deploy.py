@@ -16,6 +16,7 @@ from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.apps.versions import short_name
+from shoal.model.data_work import BackupRule
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.local_volumes import volume_warnings
 
@@ -67,6 +68,10 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         removed=orphans if request.remove_orphans else (),
         orphans=() if request.remove_orphans else orphans,
         forced=tuple(names[key] for key in forced),
+        backup=BackupRule.NONE if request.no_backup else BackupRule.TRY,
+        built=frozenset(
+            names[key] for key in names.keys() & {*request.images, *request.unbuilt}
+        ),
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
         commit=request.commit,

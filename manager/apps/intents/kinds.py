@@ -14,10 +14,24 @@ from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.changes import Change
+from shoal.model.data_work import BackupRule
 from shoal.model.spec.service import ServiceSpec
 
 StoreChange = Callable[[View], Sequence[Change]]
 """Returns the writes of a change of settings, or raises. It runs again after a conflict."""
+
+
+class DataSwap(Struct, frozen=True, kw_only=True):
+    """A job that replaces data before the rollout writes a service. See `DataWork`.
+
+    Attributes:
+        change: stores the job's own record, in the rollout's transaction.
+    """
+
+    job: str
+    bound: tuple[str, ...]
+    retry: str
+    change: StoreChange
 
 
 class _Request(Struct, frozen=True, kw_only=True):
@@ -30,6 +44,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         request_id: the same for each repetition of one request; empty if there is none.
         ingress_email: if not None, the rollout turns the ingress on for a first domain.
         is_from_git: a source's job asks for it, and no user is watching.
+        backup: whether the app's volumes are backed up before an image changes.
     """
 
     app: AppSpec
@@ -39,6 +54,8 @@ class _Request(Struct, frozen=True, kw_only=True):
     request_id: str = ""
     ingress_email: str | None = None
     is_from_git: bool = False
+    backup: BackupRule = BackupRule.NONE
+    swap: DataSwap | None = None
 
 
 class Deploy(_Request, frozen=True, kw_only=True):
@@ -50,6 +67,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         orphans: services of the app that the project lacks, and that keep running.
         forced: services whose tasks are replaced even if unchanged.
         reseeded: unselected services that only get the new seed of a shared volume.
+        built: services whose images this deploy builds.
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
@@ -62,6 +80,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     orphans: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
     reseeded: frozenset[str] = frozenset()
+    built: frozenset[str] = frozenset()
     is_unbuilt: bool = False
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None

@@ -55,6 +55,7 @@ _SWITCHES = {
     "--no-deps": "do not deploy the dependencies of the named services",
     "--remove-orphans": "remove services that are no longer in the project",
     "--force-recreate": "replace tasks even if nothing has changed",
+    "--no-backup": "do not back up the app's volumes before an image changes",
     "--no-cache": "build without the cache",
     "--pull": "always pull the latest base images",
 }

@@ -18,6 +18,7 @@ class DeployOptions(Struct, frozen=True, kw_only=True):
     no_deps: bool
     remove_orphans: bool
     force_recreate: bool
+    no_backup: bool
     no_cache: bool
     pull: bool
     canary: CanaryOptions

@@ -44,6 +44,7 @@ async def deploy_request(
         inactive_services=tuple(project.inactive_services),
         remove_orphans=options.remove_orphans,
         force_recreate=options.force_recreate,
+        no_backup=options.no_backup,
         timeout=options.timeout,
         canary=options.canary,
         origin=await asyncio.to_thread(project_origin, project.directory),

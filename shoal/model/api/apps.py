@@ -65,6 +65,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         inactive_services: omitted from the document by profiles; they are not orphans.
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
+        no_backup: do not back up the volumes before an image changes.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
         confirmed: the risky changes that the user has accepted, by message. Any other risky
@@ -90,6 +91,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     inactive_services: tuple[str, ...] = ()
     remove_orphans: bool = False
     force_recreate: bool = False
+    no_backup: bool = False
     timeout: int = 0
     origin: ProjectOrigin | None = None
     confirmed: tuple[str, ...] | None = None

@@ -1,0 +1,122 @@
+"""The work on an app's data that a rollout waits for, and the backups of its versions. Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from enum import StrEnum
+
+from msgspec import Struct
+
+from shoal.model.objects import KeyedObject
+from shoal.model.requested_backups import KEPT_FOR
+
+DEPLOY_WAIT = timedelta(seconds=60)
+"""How long a rollout with `BackupRule.TRY` waits for its backup."""
+
+
+class BackupRule(StrEnum):
+    """Whether a rollout that changes an image first backs up the app's volumes."""
+
+    NONE = "none"
+    TRY = "try"
+    """If backups are scheduled. After a failure or `DEPLOY_WAIT`, it warns and goes on."""
+    IF_SCHEDULED = "if-scheduled"
+    """If backups are scheduled, the backup must succeed."""
+    REQUIRED = "required"
+    """An app with data is not changed without a backup."""
+
+
+class Stage(StrEnum):
+    """The backup controller works in `BACKUP` and `SWAP`, and the rollout in the next two."""
+
+    BACKUP = "backup"
+    SWAP = "swap"
+    READY = "ready"
+    FAILED = "failed"
+    PASSED = "passed"
+
+
+class KeptSnapshot(Struct, frozen=True, kw_only=True):
+    """A snapshot of one copy of a volume. `run` is the ID of its backup."""
+
+    name: str
+    copy: str
+    snapshot: str
+    run: str
+    taken_at: datetime
+    method: str
+    size: int = 0
+
+
+class VersionBackup(Struct, frozen=True, kw_only=True):
+    """The data that version `of` had just before the rollout of version `before`.
+
+    Attributes:
+        release: that of version `of`, as in `History.release`.
+        failed: a version that had failed on this data, and may have changed it; or 0.
+        storage: names the destination that has the snapshots.
+        is_replaced: that rollout was a rollback that replaced this data.
+    """
+
+    of: int
+    before: int
+    release: Mapping[str, int]
+    failed: int = 0
+    storage: str = ""
+    snapshots: tuple[KeptSnapshot, ...] = ()
+    is_replaced: bool = False
+
+    @property
+    def id(self) -> str:
+        return self.snapshots[0].run
+
+    @property
+    def kept_until(self) -> datetime:
+        return min(snapshot.taken_at for snapshot in self.snapshots) + KEPT_FOR
+
+
+class VersionBackups(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """An app's complete backups from before its rollouts, oldest first. Keyed by the app."""
+
+    table = "version-backups"
+
+    backups: tuple[VersionBackup, ...] = ()
+
+
+class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """What an app's newest rollout waits for before it writes a service. Keyed by the app.
+
+    Attributes:
+        rollout: the `uid` of that rollout.
+        backup: the present data, with the snapshots that it has so far.
+        job: the ID of the job that replaces data, such as an `AppRestore.run`; empty if none.
+        bound: the services whose present specs must never run on the new data.
+        retry: the command that repeats the job.
+        stopped: the services that the job has stopped.
+        has_begun_swapping: some volumes may have the new data.
+        detail: the current step, for the progress line.
+        error: why the backup or the job has failed.
+    """
+
+    table = "data-work"
+
+    app: str
+    rollout: str
+    stage: Stage
+    rule: BackupRule = BackupRule.NONE
+    backup: VersionBackup
+    job: str = ""
+    bound: tuple[str, ...] = ()
+    retry: str = ""
+    stopped: tuple[str, ...] = ()
+    has_begun_swapping: bool = False
+    detail: str = ""
+    error: str = ""
+
+    @property
+    def stage_after_backup(self) -> Stage:
+        return Stage.SWAP if self.job else Stage.READY
+
+
+def rollback_command(app: str, backup: VersionBackup, *, by_id: bool = False) -> str:
+    """Return the command that returns to a backup and its release."""
+    return f"shoal rollback {app} {backup.of} --with-data" + f" --backup {backup.id}" * by_id
