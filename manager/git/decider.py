@@ -4,7 +4,7 @@ A pass returns at most one group for each record, and the next pass follows its 
 """
 
 from collections.abc import Iterator, Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -23,8 +23,7 @@ from manager.git.branches import (
 )
 from manager.git.settings import check_branch
 from manager.git.urls import port_hint
-from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
-from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.pauses import why_paused
 from manager.reviews.claims import claim, ending
 from manager.store.keyed_changes import insert
@@ -41,8 +40,6 @@ from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout
 
-AT_ONCE = 2
-FIRST_RETRY, LONGEST_RETRY = timedelta(seconds=15), timedelta(minutes=15)
 _NAMED = 5
 
 
@@ -190,15 +187,11 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
     if branch.state == BranchState.QUEUED:
         return now
     if branch.state == BranchState.RETRYING:
-        if branch.ended and is_in_future(branch.ended, now):
-            return now
-        delay: timedelta = FIRST_RETRY * (1 << min(branch.failures - 1, 10))
-        return (branch.ended or now) + min(delay, LONGEST_RETRY)
+        return retry_due(branch.ended, branch.failures, now)
     if branch.is_review or not (source.refresh and branch.deployed):
         return None
     times = (branch.started or branch.created_at, source.updated_at)
-    since = max((time for time in times if not is_before_correction(time, now)), default=None)
-    due = next_run(source.refresh, since) if since else now
+    due = refresh_due(source.refresh, times, now)
     if due and due <= now and (running_rollout(view, branch.app) or successor(view, branch)):
         return None
     return due

@@ -3,11 +3,11 @@
 import posixpath
 import re
 from collections.abc import Callable, Iterable
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.orchestrator.refresh_schedules import why_no_refresh
 from shoal.model.api.git_sources import SourceRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.git.sources import GitSource
@@ -21,7 +21,6 @@ _APP = re.compile(r"[a-z0-9][a-z0-9_-]{0,49}")
 _PROFILE = re.compile(r"\*|[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _NO_BRANCH = re.compile(r"[ ~^:?*\[\\]|\.\.|@\{|//|^[-/.]|/\.|[/.]$|\.lock(/|$)|^(@|HEAD)$")
 NO_DOMAIN = "none"
-_CHECKED_RUNS = 50
 
 
 def check_app(app: str) -> None:
@@ -43,8 +42,8 @@ def with_settings(source: GitSource, request: SourceRequest, now: datetime) -> G
     branch = _one(request.branch, source.branch, "--branch").removeprefix("refs/heads/")
     check_branch(branch)
     refresh = _one(request.refresh, source.refresh, "--refresh")
-    if request.refresh and refresh:
-        _check_refresh(refresh, now)
+    if request.refresh and refresh and (why := why_no_refresh(refresh, now)):
+        raise InvalidArgument(f"--refresh: {why}", field="Refresh")
     email = _one(request.email or None, source.email, "--email")
     check_ingress(IngressSpec(email=email))
     path = _inside(_one(request.path, source.path, "--path"), "--path")
@@ -121,19 +120,3 @@ def _check_pattern(pattern: str) -> None:
             f"--review: {pattern!r} can match no branch: give a name with * as the wildcard,"
             " such as 'feature/*'"
         )
-
-
-def _check_refresh(schedule: str, now: datetime) -> None:
-    if why := why_no_schedule(schedule, now):
-        raise InvalidArgument(f"--refresh: {why}", field="Refresh")
-    last = next_run(schedule, now)
-    for _ in range(_CHECKED_RUNS):
-        if last is None or (due := next_run(schedule, last)) is None:
-            return
-        if due - last < timedelta(hours=1):
-            raise InvalidArgument(
-                f"--refresh: {schedule!r} is due more than once an hour, which would use up the"
-                " limits of registries: use @hourly or less",
-                field="Refresh",
-            )
-        last = due

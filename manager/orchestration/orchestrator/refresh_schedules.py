@@ -1,0 +1,43 @@
+"""Schedules that follow moved image tags: a git source's `--refresh`, and a service's. Pure."""
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+
+from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
+from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+
+AT_ONCE = 2
+"""How many apps the leader deploys from git, or updates, at a time."""
+FIRST_RETRY, LONGEST_RETRY = timedelta(seconds=15), timedelta(minutes=15)
+_CHECKED_RUNS = 50
+
+
+def why_no_refresh(schedule: str, now: datetime) -> str:
+    """Return why a schedule is invalid or too frequent; "" if it is valid."""
+    if why := why_no_schedule(schedule, now):
+        return why
+    last = next_run(schedule, now)
+    for _ in range(_CHECKED_RUNS):
+        if last is None or (due := next_run(schedule, last)) is None:
+            break
+        if due - last < timedelta(hours=1):
+            return (
+                f"{schedule!r} is due more than once an hour, which would use up the limits of"
+                " registries: use @hourly or less"
+            )
+        last = due
+    return ""
+
+
+def refresh_due(schedule: str, times: Iterable[datetime], now: datetime) -> datetime | None:
+    """Return the first run after the latest of `times`. So missed runs are made up once."""
+    since = max((time for time in times if not is_before_correction(time, now)), default=None)
+    return next_run(schedule, since) if since else now
+
+
+def retry_due(ended: datetime | None, failures: int, now: datetime) -> datetime:
+    """Return when to repeat an attempt that could not begin."""
+    if ended and is_in_future(ended, now):
+        return now
+    delay: timedelta = FIRST_RETRY * (1 << min(failures - 1, 10))
+    return (ended or now) + min(delay, LONGEST_RETRY)
