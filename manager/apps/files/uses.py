@@ -31,6 +31,14 @@ _CONCEALED = (("secrets", _ENVIRONMENT), ("secrets", "content"), ("volumes", "dr
 Names = frozenset[str]
 
 
+class ImageKeys(Struct, frozen=True):
+    """What a service's files say about its image. `is_built` is None without the files."""
+
+    is_built: bool | None = None
+    pull_policy: str = ""
+    has_platform: bool = False
+
+
 class Uses(Struct, frozen=True, kw_only=True):
     """The variables that a service names.
 
@@ -55,6 +63,7 @@ class Uses(Struct, frozen=True, kw_only=True):
     in_labels: Names = frozenset()
     concealed: Names = frozenset()
     deploy_keys: Names = frozenset()
+    image: ImageKeys = ImageKeys()
 
     @property
     def names(self) -> Names:
@@ -183,6 +192,11 @@ class _Tracer(SettingsReader):
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
             deploy_keys=frozenset(service.get("deploy") or ()),
+            image=ImageKeys(
+                "build" in service,
+                service.get("pull_policy") or "",
+                bool(service.get("platform")),
+            ),
         )
 
 

@@ -163,7 +163,7 @@ class Refresher:
         tied = {key for key, names in uses.environment.items() if names & repeated}
         tied -= new.applied.named_values.keys()
         if (changed or has_new_secrets or dropped or tied) and uses != Uses(
-            at_deploy=uses.at_deploy
+            at_deploy=uses.at_deploy, image=uses.image
         ):
             with masking_errors(self.settings.of_service(spec.name).values):
                 result, written = self._from_files(result, old, peers, changed)

@@ -1,0 +1,121 @@
+"""Which image tag each service of an app follows. It parses files, so use a thread.
+
+Everything comes from what all releases, and `docker stack deploy`, have stored: the label with
+the image as it was written, the Compose files, and the manual edits.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from itertools import pairwise
+
+from msgspec import Struct
+
+from manager.apps.files.uses import ImageKeys, UseFinder
+from manager.apps.records.history import History
+from manager.apps.records.history_store import read_history
+from manager.apps.records.manual_edits import edits_in_effect, edits_of
+from manager.apps.records.source_history import SourceHistory
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.apps.names import built_image_name, service_key
+from shoal.model.apps.versions import EDIT, ENGINE_API, short_name
+from shoal.model.defaults import image_of
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import IMAGE_LABEL
+
+
+class Fixed(StrEnum):
+    """Why a service follows no tag. The value continues "service web keeps its image: "."""
+
+    BUILT = "a deploy builds it"
+    DIGEST = "it was given with a digest"
+    HOTFIX = "it was set outside the Compose file, and stays until the next deploy"
+    NEVER_PULLED = "it has pull_policy: never"
+
+
+class FollowedTag(Struct, frozen=True, kw_only=True):
+    """The image of a service.
+
+    Attributes:
+        tag: its name without the digest, such as `postgres:16`; empty if it has no tag.
+        digest: the one that the service runs; empty if the image was never pinned.
+        fixed: why no update moves it; None if it follows `tag`.
+        is_pulled_once: it has `pull_policy: missing`, so no schedule moves it.
+        has_platform: its platform comes from the Compose file, and not from the image.
+    """
+
+    tag: str
+    digest: str
+    fixed: Fixed | None = None
+    is_pulled_once: bool = False
+    has_platform: bool = False
+
+
+def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag]:
+    """Return the image of each service of an app, by the service's full name."""
+    history, finder = read_history(view, app), UseFinder()
+    sources = SourceHistory(view, sealer, history)
+    keys = {
+        name: finder.of(sources.of(spec), spec).image for name, spec in history.live.items()
+    }
+    built, found = _built_tags(history, keys), {}
+    for name, spec in history.live.items():
+        tag, fixed = _tag(image_of(spec)), None
+        written = spec.labels.get(IMAGE_LABEL, "")
+        if tag in built or keys[name].is_built:
+            fixed = Fixed.BUILT
+        elif not tag or "@" in written:
+            fixed = Fixed.DIGEST
+        elif tag != _tag(written) or _has_hotfix(view, history, spec):
+            fixed = Fixed.HOTFIX
+        elif keys[name].pull_policy == "never":
+            fixed = Fixed.NEVER_PULLED
+        found[name] = FollowedTag(
+            tag=tag,
+            digest=image_of(spec).partition("@")[2],
+            fixed=fixed,
+            is_pulled_once=keys[name].pull_policy in ("missing", "if_not_present"),
+            has_platform=keys[name].has_platform,
+        )
+    return found
+
+
+def _tag(image: str) -> str:
+    try:
+        reference = parse_reference(image).tagged()
+    except InvalidArgument:  # an image's ID, or no label
+        return ""
+    return f"{reference.familiar_name}:{reference.tag}" if reference.tag else ""
+
+
+def _built_tags(history: History, keys: Mapping[str, ImageKeys]) -> set[str]:
+    """Other services may use a built image. Without files, only its default name shows it."""
+    return {
+        tag
+        for name, spec in history.live.items()
+        if (tag := _tag(image_of(spec)))
+        if keys[name].is_built
+        or (
+            keys[name].is_built is None
+            and service_key(tag) == f"{built_image_name(history.app, short_name(spec))}:latest"
+        )
+    }
+
+
+def _has_hotfix(view: View, history: History, spec: ServiceSpec) -> bool:
+    """Whether a client set the image. Its request does not show who wrote the digest."""
+    edits = edits_in_effect(view, edits_of(view, history.app), spec.name)
+    if all(edit.setting != "image" for edit in edits):
+        return False
+    versions = [version for version in history.versions if spec.name in version.services]
+    writers = [
+        new.source
+        for old, new in pairwise(versions)
+        if new.source in (EDIT, ENGINE_API)
+        if image_of(old.services[spec.name])
+        != image_of(spec)
+        == image_of(new.services[spec.name])
+    ]
+    return writers[-1:] != [EDIT]
