@@ -17,6 +17,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.debian_image import debian_archive
 
 POSTGRES = "postgres:15"
+POSTGRES_13, POSTGRES_17, POSTGRES_18 = "postgres:13", "postgres:17", "postgres:18"
 MARIADB = "mariadb:10.11"
 REDIS = "redis:7"
 MYSQL, MYSQL_9 = "mysql:8", "mysql:9"
@@ -29,6 +30,7 @@ _GALERA_PACKAGES = (
     "bash,coreutils,grep,sed,mawk,findutils,diffutils,procps,iproute2,lsof"
 )
 
+_OFFICIAL_ENTRYPOINT = {"docker-entrypoint.sh": '#!/bin/sh\nexec entrypoint "$@"\n'}
 _BEGINNING = r"""#!/bin/sh -e
 setting() { eval "if [ -n \"\$$1_FILE\" ]; then cat \"\$$1_FILE\"; else echo \"\$$1\"; fi"; }
 own_and_drop_root() {
@@ -39,10 +41,17 @@ own_and_drop_root() {
 }
 """
 _POSTGRES = r"""
+    case $1 in -*) set -- postgres "$@" ;; esac
     [ "$1" = postgres ] || exec "$@"
     OWN="/var/run/postgresql $PGDATA" own_and_drop_root "$@"
     chmod 700 "$PGDATA"
     if [ ! -s "$PGDATA/PG_VERSION" ]; then
+        home=/var/lib/postgresql
+        if [ "$PGDATA" = "$home/$PG_MAJOR/docker" ]; then
+            old=$(cat $home/PG_VERSION $home/data/PG_VERSION $home/*/docker/PG_VERSION \
+                2>/dev/null; grep " $home/data " /proc/mounts) || true
+            [ -z "$old" ] || { echo "$home has data or a mount of another version"; exit 1; }
+        fi
         user=$(setting POSTGRES_USER) database=$(setting POSTGRES_DB)
         export PGUSER="${user:-postgres}"
         database=${database:-$PGUSER} method=${POSTGRES_HOST_AUTH_METHOD:-scram-sha-256}
@@ -52,6 +61,9 @@ _POSTGRES = r"""
             --pwfile=/dev/stdin $POSTGRES_INITDB_ARGS
         echo "host all all all $method" >>"$PGDATA/pg_hba.conf"
         printf "listen_addresses = '*'\njit = off\n" >>"$PGDATA/postgresql.conf"
+        [ ! -d /opt/conda ] || # its clients look in /tmp
+            echo "unix_socket_directories='/var/run/postgresql,/tmp'" \
+                >>"$PGDATA/postgresql.conf"
         export PGPASSWORD="$password" PGHOST=
         pg_ctl -w -o "-c listen_addresses=''" start
         [ "$database" = postgres ] || createdb -- "$database"
@@ -136,15 +148,29 @@ _REDIS = """
 """
 
 
-def import_postgres(cluster: Cluster, host: str) -> None:
-    """Give a host `POSTGRES`, which also has nginx, Python and psycopg2."""
+def import_postgres(cluster: Cluster, host: str, name: str = POSTGRES) -> None:
+    """Give a host an image of PostgreSQL, with the extensions of `contrib`.
+
+    `POSTGRES` is Debian's, and also has nginx, Python and psycopg2. The others are
+    conda-forge's, for the release tier. 18 has the official image's new paths.
+    """
+    major = int(name.rpartition(":")[2])
+    volume = data = "/var/lib/postgresql/data"
+    if major >= 18:
+        volume, data = "/var/lib/postgresql", f"/var/lib/postgresql/{major}/docker"
+    if major == 15:
+        root, path = (
+            debian_archive(),
+            "/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin:/sbin",
+        )
+    else:
+        root, path = conda_image.conda_archive(f"postgres-{major}"), conda_image.PATH
     changes = (
-        "ENV PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin:/sbin",
-        "ENV PG_MAJOR=15 PGDATA=/var/lib/postgresql/data",
-        *("VOLUME /var/lib/postgresql/data", "EXPOSE 5432", "STOPSIGNAL SIGINT"),
-        'CMD ["postgres"]',
+        f"ENV PATH={path} PG_MAJOR={major} PGDATA={data}",
+        *(f"VOLUME {volume}", "EXPOSE 5432", "STOPSIGNAL SIGINT"),
+        *('ENTRYPOINT ["docker-entrypoint.sh"]', 'CMD ["postgres"]'),
     )
-    import_image(cluster, host, POSTGRES, debian_archive(), _POSTGRES, changes)
+    import_image(cluster, host, name, root, _POSTGRES, changes, _OFFICIAL_ENTRYPOINT)
 
 
 def import_mariadb(cluster: Cluster, host: str) -> None:
@@ -156,10 +182,7 @@ def import_mariadb(cluster: Cluster, host: str) -> None:
 def import_galera(cluster: Cluster, host: str) -> None:
     """Give a host a `MARIADB` that also has Galera, and what its state transfers need."""
     changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
-    scripts = {
-        "healthcheck.sh": _GALERA_HEALTH_CHECK,
-        "docker-entrypoint.sh": '#!/bin/sh\nexec entrypoint "$@"\n',
-    }
+    scripts = {"healthcheck.sh": _GALERA_HEALTH_CHECK, **_OFFICIAL_ENTRYPOINT}
     root = debian_archive(_GALERA_PACKAGES)
     import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
 

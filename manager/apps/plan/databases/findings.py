@@ -1,0 +1,40 @@
+"""What is certain about a PostgreSQL server that would not open its files. Pure."""
+
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from shoal.model.ids import NodeID
+
+
+class Place(NamedTuple):
+    """A directory of a node.
+
+    Attributes:
+        type: `volume` or `bind`.
+        source: the volume's name, also that of an anonymous one, or the host path.
+        directory: relative to the source, including a mount's subpath; "" for the top.
+    """
+
+    type: str
+    source: str
+    directory: str = ""
+
+
+class Mismatch(Struct, frozen=True, kw_only=True):
+    """A planned service has another major version than its files, or looks elsewhere.
+
+    Attributes:
+        service: its full name.
+        files_major: the content of `PG_VERSION`, such as `16` or `9.6`.
+        pgdata: the data directory in the new container.
+        new_place: where `pgdata` is; None if no lasting mount covers it.
+    """
+
+    service: str
+    node_id: NodeID
+    files: Place
+    files_major: str
+    image_major: str
+    pgdata: str
+    new_place: Place | None
