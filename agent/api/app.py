@@ -20,6 +20,7 @@ from agent.api.images.commit_and_import import NewImageHandlers
 from agent.api.images.handlers import ImageHandlers
 from agent.api.images.pull_and_push import RegistryHandlers
 from agent.api.images.sharing import ImageSharingHandlers
+from agent.api.images.tag_lookups import TagHandlers
 from agent.api.networks.cluster_networks import ClusterNetworks
 from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.networks.handlers import NetworkHandlers
@@ -76,6 +77,7 @@ def build(
         new_images,
         ImageSharingHandlers(images, ReadAccess(images.other_hosts.signers, clock)),
         RegistryHandlers(images, engine.events, new_images.import_image),
+        TagHandlers(images, clock),
         BuildCacheHandlers(BuildCacheUsage(caches, images, clock), engine.events, clock),
         VolumeHandlers(engine, clock),
         NetworkHandlers(local_networks, ClusterNetworks(gateway, engine.registry)),

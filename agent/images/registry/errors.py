@@ -107,6 +107,26 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
     )
 
 
+def lookup_error(
+    reference: Reference, error: RegistryError, *, has_login: bool
+) -> ClusterError:
+    """Return the error for a lookup of a tag or, if `reference` has none, of all tags."""
+    registry, name = f"registry {reference.domain}", reference.path
+    if error.status == _RATE_LIMIT:
+        return rate_limited(reference.domain, error)
+    if error.is_temporary:
+        return unreachable(reference.domain, error.text)
+    if error.denies_access:
+        login = "with the cluster's login" if has_login else "without a login"
+        return NotFound(
+            f"{registry} denies access to {name} {login}: run `docker login"
+            f" {reference.domain}` and deploy the app again{_helper_failure(error)}"
+        )
+    if error.status == _NOT_FOUND and reference.tag and not error.is_from_token_service:
+        return NotFound(f"{registry} has no tag {reference.tag} of {name}")
+    return NotFound(f"{registry} refuses the lookup of {name}: {error.text}")
+
+
 def push_error(
     reference: Reference, error: RegistryError, helper: str = "", *, has_credentials: bool
 ) -> ClusterError:

@@ -36,7 +36,10 @@ _MEDIA_TYPES = (
 _ACCEPT = {"Accept": ", ".join(_MEDIA_TYPES)}
 _NOT_FOUND = 404
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
-_NEXT_PAGE = re.compile(r'<([^<>]+)>\s*;\s*rel="?next"?')
+_NEXT_PAGE = re.compile(r'<([^<>]+)>[^<,]*;\s*rel\s*=\s*"?next', re.IGNORECASE)
+_PAGE_SIZE = 1000
+"""The largest that ECR accepts. Without a size, some registries send 100 tags at a time."""
+MAX_TAGS, _MAX_PAGES = 200_000, 2000
 
 
 class _Tags(msgspec.Struct, frozen=True):
@@ -67,6 +70,23 @@ class Repository:
         headers = await self._head(Request(method="HEAD", path=path, headers=_ACCEPT)) or {}
         digest = headers.get("Docker-Content-Digest", "")
         return digest if _DIGEST.fullmatch(digest) else ""
+
+    async def identify(self, name: str) -> tuple[str, str]:
+        """Return the digest and media type of a tag or digest.
+
+        Reads the manifest only if the registry has no `HEAD`, or omits the digest from it.
+        """
+        head = Request(method="HEAD", path=f"{self._path}/manifests/{name}", headers=_ACCEPT)
+        try:
+            response, _ = await self._send(head)
+            if _DIGEST.fullmatch(digest := response.headers.get("Docker-Content-Digest", "")):
+                return digest, response.content_type
+        except RegistryError as error:
+            if error.status not in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.NOT_IMPLEMENTED):
+                raise
+        content = await self.manifest(name)
+        documents.parse_manifest(content)  # a proxy's login page has a digest too
+        return documents.digest_of(content), documents.media_type_of(content)
 
     async def _head(self, request: Request) -> Mapping[str, str] | None:
         """Return the headers of the response, or None if the registry refuses."""
@@ -156,18 +176,35 @@ class Repository:
             yield response
 
     async def tags(self) -> list[str]:
-        """Return all tags, in the registry's order."""
-        found: list[str] = []
-        path: str | URL = f"{self._path}/tags/list"
-        while path:
+        """Return all tags, in the registry's order. Never returns a part of the list."""
+        try:
+            return await self._tag_pages(f"{self._path}/tags/list?n={_PAGE_SIZE}")
+        except RegistryError as error:
+            if error.status != HTTPStatus.BAD_REQUEST:  # it may allow only smaller pages
+                raise
+        return await self._tag_pages(f"{self._path}/tags/list")
+
+    async def _tag_pages(self, path: str | URL) -> list[str]:
+        found: dict[str, None] = {}
+        asked: set[str | URL] = set()
+        while path not in asked and len(asked) < _MAX_PAGES and len(found) <= MAX_TAGS:
+            asked.add(path)
             response, content = await self._send(Request(path=path))
-            following = _NEXT_PAGE.search(response.headers.get("Link", ""))
-            path = response.url.join(URL(following[1], encoded=True)) if following else ""
             try:
-                found += msgspec.json.decode(content, type=_Tags).tags or ()
-            except msgspec.MsgspecError as error:
+                page = msgspec.json.decode(content, type=_Tags).tags or ()
+            except (msgspec.MsgspecError, UnicodeDecodeError) as error:
                 raise InvalidArgument(f"invalid list of tags: {error}") from error
-        return found
+            found |= dict.fromkeys(page)
+            if following := _NEXT_PAGE.search(",".join(response.headers.getall("Link", ()))):
+                path = response.url.join(URL(following[1], encoded=True))
+            elif len(page) == _PAGE_SIZE and len(asked) * _PAGE_SIZE == len(found):
+                path = response.url.update_query(last=page[-1])  # `Link` is optional
+            else:
+                return list(found)
+        raise InvalidArgument(
+            f"the list of tags is incomplete: its pages repeat, or it has more than {MAX_TAGS}"
+            f" tags or {_MAX_PAGES} pages"
+        )
 
     async def has_blob(self, digest: str) -> bool:
         """Whether the repository has a blob; False if the registry denies the check."""

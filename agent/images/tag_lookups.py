@@ -1,0 +1,123 @@
+"""Asks registries about tags, without pulling. See docs/design/outdated.md."""
+
+import asyncio
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from datetime import datetime
+from http import HTTPStatus
+
+from msgspec import Struct
+
+from agent.images import manifest as documents
+from agent.images.registry import errors
+from agent.images.registry.endpoints import RegistrySettings
+from agent.images.registry.errors import RegistryError
+from agent.images.registry.repository import Repository, open_repository
+from shoal.common.aio.stalls import awake_timeout
+from shoal.common.clock import Clock, monotonic
+from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
+from shoal.model.formats.image_reference import DEFAULT_TAG, Reference
+from shoal.model.formats.registry_auth import RegistryAuth
+from shoal.model.formats.version_tags import newer_versions
+
+CACHE_SECONDS = 600.0
+_SHORT_WAIT, _DEFAULT_PAUSE, _MAX_PAUSE = 5.0, 60.0, 24 * 3600.0
+_INDEXES = (documents.DOCKER_LIST, documents.OCI_INDEX)
+
+_NameAndLogin = tuple[str, RegistryAuth | None]
+
+
+class _TagList(Struct, frozen=True):
+    tags: frozenset[str]
+    listed_at: datetime
+    expiry: asyncio.TimerHandle
+
+
+class TagLookups:
+    """Remembers tag lists and rate limits, each only for the login that got them."""
+
+    def __init__(self, settings: RegistrySettings, clock: Clock) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._lists: dict[_NameAndLogin, _TagList] = {}
+        self._paused_until: dict[_NameAndLogin, float] = {}
+
+    async def present(self, image: Reference, auth: RegistryAuth | None) -> PresentTag:
+        """Look up an image's tag, and compare it with the image's digest."""
+        async with self._open(image, auth, DIGEST_SECONDS) as repository:
+            digest, media_type = await repository.identify(image.tag or DEFAULT_TAG)
+            has_moved = digest != image.digest
+            if has_moved and image.digest and media_type in _INDEXES:
+                has_moved = not await _is_platform_of(repository, digest, image.digest)
+        return PresentTag(digest=digest, has_moved=has_moved)
+
+    async def newer(
+        self, name: Reference, tags: Collection[str], auth: RegistryAuth | None, *, fresh: bool
+    ) -> dict[str, NewerTags]:
+        """Return the newer versions of those `tags` that the repository's list has."""
+        key = name.name, auth
+        listed = self._lists.get(key)
+        if fresh or listed is None or not listed.tags.issuperset(tags):
+            async with self._open(name, auth, LIST_SECONDS) as repository:
+                listed = self._remember(key, await repository.tags())
+        found = {}
+        for tag in listed.tags.intersection(tags):
+            in_major, newest = await asyncio.to_thread(newer_versions, tag, listed.tags)
+            found[tag] = NewerTags(in_major=in_major, newest=newest, listed_at=listed.listed_at)
+        return found
+
+    def _remember(self, key: _NameAndLogin, tags: Collection[str]) -> _TagList:
+        if key in self._lists:
+            self._lists[key].expiry.cancel()
+        expiry = asyncio.get_running_loop().call_later(CACHE_SECONDS, self._lists.pop, key)
+        self._lists[key] = _TagList(frozenset(tags), self._clock.now(), expiry)
+        return self._lists[key]
+
+    @asynccontextmanager
+    async def _open(
+        self, name: Reference, auth: RegistryAuth | None, seconds: float
+    ) -> AsyncIterator[Repository]:
+        """Connect to a repository, unless its registry has asked for a pause."""
+        key, now, waited = (name.domain, auth), monotonic(), 0.0
+        self._paused_until = {who: end for who, end in self._paused_until.items() if end > now}
+        if key in self._paused_until:
+            raise errors.rate_limited(name.domain, _rate_limit(self._paused_until[key] - now))
+
+        def refuse_long_wait(wait: float) -> None:
+            nonlocal waited
+            waited += max(wait, 1.0)
+            if waited > _SHORT_WAIT:
+                raise _rate_limit(wait)
+
+        try:
+            async with (
+                awake_timeout(seconds),
+                open_repository(name, auth, self._settings, refuse_long_wait) as repository,
+            ):
+                yield repository
+        except TimeoutError as error:
+            raise errors.unreachable(name.domain, f"no answer within {seconds:g} s") from error
+        except RegistryError as error:
+            if error.status == HTTPStatus.TOO_MANY_REQUESTS or error.retry_after:
+                pause = min(error.retry_after or _DEFAULT_PAUSE, _MAX_PAUSE)
+                self._paused_until[key] = monotonic() + pause
+            raise errors.lookup_error(name, error, has_login=auth is not None) from error
+
+
+def _rate_limit(seconds: float) -> RegistryError:
+    return RegistryError(HTTPStatus.TOO_MANY_REQUESTS, retry_after=seconds)
+
+
+async def _is_platform_of(repository: Repository, index: str, digest: str) -> bool:
+    """Whether an index lists a digest. Reads the index only if the digest is no index too."""
+    try:
+        _, media_type = await repository.identify(digest)
+    except RegistryError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return False
+    if media_type in _INDEXES:
+        return False
+    parsed = documents.parse_manifest(await repository.manifest(index))
+    entries = parsed.manifests if isinstance(parsed, documents.Index) else ()
+    return any(entry.digest == digest for entry in entries)

@@ -1,0 +1,55 @@
+"""Asks registries about tags through an agent, which has the host's registry settings.
+
+`login` is a value of `X-Registry-Auth`, or empty. A lookup that fails raises `ClusterError`.
+"""
+
+from collections.abc import Iterable, Mapping
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
+
+from manager.agents.node_queries import AskAgent, no_response
+from shoal.common.aio.stalls import awake_timeout
+from shoal.common.engine_http.client_request import build_target
+from shoal.common.engine_http.error_statuses import error_from_response
+from shoal.model.api.shoal_routes import TAG_DIGEST, TAG_VERSIONS
+from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+
+T = TypeVar("T")
+_AGENT_SECONDS = 10.0
+
+
+class TagQueries:
+    """Lookups through the agent of one node."""
+
+    def __init__(self, ask: AskAgent, node: NodeID) -> None:
+        self._ask = ask
+        self._node = node
+
+    async def present(self, image: str, login: str) -> PresentTag:
+        """Return where the tag of `NAME:TAG[@DIGEST]` points now. It takes one HEAD request."""
+        target = build_target(TAG_DIGEST.path(), query={"image": image})
+        return await self._read(target, login, PresentTag, DIGEST_SECONDS)
+
+    async def newer(
+        self, repository: str, tags: Iterable[str], login: str, *, fresh: bool
+    ) -> Mapping[str, NewerTags]:
+        """Return the newer versions of those `tags` that are in the repository's tag list."""
+        query = {"repository": repository, "tags": ",".join(tags), "fresh": str(int(fresh))}
+        target = build_target(TAG_VERSIONS.path(), query=query)
+        return await self._read(target, login, dict[str, NewerTags], LIST_SECONDS)
+
+    async def _read(self, target: str, login: str, kind: type[T], seconds: float) -> T:
+        try:
+            async with awake_timeout(seconds + _AGENT_SECONDS):
+                status, body = await self._ask(self._node, target, {"X-Registry-Auth": login})
+            if status != HTTPStatus.OK:
+                raise error_from_response(status, body)
+            return msgspec.json.decode(body, type=kind)
+        except TimeoutError as error:
+            raise no_response(seconds + _AGENT_SECONDS) from error
+        except msgspec.MsgspecError as error:
+            raise Unavailable(f"invalid response of node {self._node}: {error}") from error
