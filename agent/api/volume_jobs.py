@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 import structlog
 from aiohttp import web
@@ -14,7 +14,14 @@ from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.errors import ClusterError
-from shoal.model.volume_jobs import BackupJob, JobEvent, RestoreJob, RestoreTestJob
+from shoal.model.volume_jobs import (
+    BackupJob,
+    JobEvent,
+    RestoreJob,
+    RestoreTestJob,
+    Staged,
+    SwitchJob,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -54,13 +61,14 @@ class VolumeJobHandlers:
     async def stage(self, call: Call) -> web.StreamResponse:
         job = await call.body(RestoreJob)
         events = _Events(await call.stream("application/json"))
-        async with (
-            _reporting(events, job.volume),
-            self._jobs.stage(job, events.report) as staged,
-        ):
-            await events.stream.json(JobEvent(staged=staged))
-            await asyncio.Event().wait()  # until the manager disconnects
-        return events.stream.response
+        return await _keep_staged(events, job.volume, self._jobs.stage(job, events.report))
+
+    @handles(shoal_routes.JOB_SWITCH)
+    async def stage_switch(self, call: Call) -> web.StreamResponse:
+        job = await call.body(SwitchJob)
+        events = _Events(await call.stream("application/json"))
+        staging = self._jobs.stage_switch(job, events.report)
+        return await _keep_staged(events, job.switch.volume, staging)
 
     @handles(shoal_routes.JOB_TEST)
     async def test_restore(self, call: Call) -> web.StreamResponse:
@@ -75,6 +83,15 @@ class VolumeJobHandlers:
     async def swap(self, call: Call) -> web.StreamResponse:
         await self._jobs.swap(call.parts["id"])
         return call.empty()
+
+
+async def _keep_staged(
+    events: _Events, volume: str, staging: AbstractAsyncContextManager[Staged]
+) -> web.StreamResponse:
+    async with _reporting(events, volume), staging as staged:
+        await events.stream.json(JobEvent(staged=staged))
+        await asyncio.Event().wait()  # until the manager disconnects
+    return events.stream.response
 
 
 @asynccontextmanager

@@ -13,6 +13,9 @@ from agent.backups.files import snapshots
 from agent.backups.files.tunnels import RepositoryTunnels
 from agent.backups.guards import check_room, guarded
 from agent.backups.restore_test import RestoreTest
+from agent.backups.temporary_service import TemporaryService
+from agent.backups.upgrade.conversion import Conversion
+from agent.backups.upgrade.swap import Swap
 from agent.engine.engine import Engine
 from agent.engine.task_images import ImagePuller
 from agent.engine.volume_replacement import (
@@ -31,12 +34,14 @@ from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.volume_jobs import (
     BackedUp,
     BackupJob,
+    DumpLoader,
     RestoreJob,
     RestoreTestJob,
     Staged,
+    SwitchJob,
     Tested,
 )
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY, DumpFormat
 
 Report = Callable[[str], None]
 _SNAPSHOT_ID = re.compile("[0-9a-f]{8,64}")
@@ -81,13 +86,46 @@ class VolumeJobs:
             await asyncio.to_thread(sync_file_system, directory)
             if self._engine.volumes.is_replicated(job.volume):
                 report("copying the files to both nodes")
-            name, files = new_hex_id(), directory / FILES_DIRECTORY
-            async with replacement(self._engine, job.volume, files, job.labels) as replace:
-                self._staged[name] = replace
-                try:
-                    yield Staged(id=name, warnings=warnings)
-                finally:
-                    await uninterrupted(self._discard(name))
+            files = directory / FILES_DIRECTORY
+            async with (
+                replacement(self._engine, job.volume, files, job.labels) as replace,
+                self._offered(replace) as name,
+            ):
+                yield Staged(id=name, warnings=warnings)
+
+    @asynccontextmanager
+    async def stage_switch(self, job: SwitchJob, report: Report) -> AsyncIterator[Staged]:
+        """Like `stage`, for the files of another major version. Nothing may use the volume."""
+        engine, switch = self._engine, job.switch
+        async with self._swapping:  # an earlier leader's swap may still run
+            swap = await asyncio.to_thread(Swap, engine, switch)
+        async with staging_directory(engine) as directory:
+            compared, warnings = "", list[str]()
+            if not (swap.is_done or switch.source):
+                if job.servers is None:
+                    raise InvalidArgument("an upgrade needs both servers", field="Servers")
+                conversion = Conversion(
+                    engine.execs, self._postgres, switch, job.servers, directory, report
+                )
+                subject = f"a second copy of volume {switch.volume}"
+                async with guarded(partial(check_room, directory, subject)):
+                    compared, warnings = await conversion.run(swap.files), conversion.warnings
+                await asyncio.to_thread(sync_file_system, directory)
+            async with self._offered(partial(swap.run, directory / FILES_DIRECTORY)) as name:
+                yield Staged(id=name, compared=compared, warnings=tuple(warnings))
+
+    def _postgres(self, loader: DumpLoader) -> TemporaryService:
+        images, kind = self._images(), DumpFormat.POSTGRES
+        return TemporaryService(self._engine, self._store, images, loader, kind, lambda _: None)
+
+    @asynccontextmanager
+    async def _offered(self, replace: Replace) -> AsyncIterator[str]:
+        """Yield the name by which `swap` calls `replace` during the block."""
+        self._staged[name := new_hex_id()] = replace
+        try:
+            yield name
+        finally:
+            await uninterrupted(self._discard(name))
 
     async def test_restore(self, job: RestoreTestJob, report: Report) -> Tested:
         """Restore a snapshot into a scratch directory, check it, and delete it."""

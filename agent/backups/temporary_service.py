@@ -49,6 +49,7 @@ SERVER_WAIT_SECONDS = 600
 _STOP_SECONDS = 120
 _EXIT_SECONDS = 1
 _LOG_LINES = 20
+_QUICK_CHECK = HealthConfig(interval=10**9, start_interval=10**9, retries=60)
 _host_paths = Lookups[bool](16)
 
 
@@ -71,6 +72,7 @@ class TemporaryService:
 
     Attributes:
         database: that of `kind`, or else of the image, once the container has started.
+        checks_health: a database has to pass its health check too, within about a minute.
     """
 
     def __init__(
@@ -90,6 +92,7 @@ class TemporaryService:
         self._id = new_hex_id()[:12]
         self._volumes: list[Volume] = []
         self.database: Database | None = DATABASES.get(kind) if kind else None
+        self.checks_health = False
 
     @asynccontextmanager
     async def running(self, volume: str, files: Path) -> AsyncIterator[Container]:
@@ -175,12 +178,17 @@ class TemporaryService:
             wrappers.write_wrappers(self.database, Path(scripts.mountpoint))
             mount = Mount(type="volume", source=scripts.name, target=wrappers.DIRECTORY)
             mounts = (*mounts, replace(mount, read_only=True))
+        health = HealthConfig(test=("NONE",))
+        if self.checks_health and config.healthcheck is not None:
+            health = replace(
+                _QUICK_CHECK, test=config.healthcheck.test, timeout=config.healthcheck.timeout
+            )
         return replace(
             with_env(request, launch.env),
             host_config=replace(request.host_config, mounts=mounts),
             entrypoint=tuple(launch.command),
             cmd=None,
-            healthcheck=HealthConfig(test=("NONE",)),
+            healthcheck=health,
         )
 
     async def _provide_files(self) -> list[MountPoint]:

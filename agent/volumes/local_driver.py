@@ -128,6 +128,11 @@ class Volumes:
             self.assigned = assigned
             self._changes += 1
 
+    def mark(self, mark: OutdatedVolume) -> None:
+        """Mark a volume as an outdated copy before the managers know it."""
+        with self._lock:
+            self._mark(mark)
+
     def _mark(self, mark: OutdatedVolume) -> None:
         if (volume := self._volumes.get(mark.name)) is None or volume.options:
             return

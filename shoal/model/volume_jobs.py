@@ -3,6 +3,7 @@
 POST /shoal/volume-jobs/backup            `BackupJob`; answers lines of `JobEvent`
 POST /shoal/volume-jobs/stage             `RestoreJob`; answers lines of `JobEvent`, and keeps
                                           the staged files until the manager disconnects
+POST /shoal/volume-jobs/switch            `SwitchJob`; like `stage`
 POST /shoal/volume-jobs/staged/ID/swap    replaces the volume's files with the staged ones
 POST /shoal/volume-jobs/test              `RestoreTestJob`; answers lines of `JobEvent`
 """
@@ -13,6 +14,7 @@ from msgspec import field
 from typing_extensions import override
 
 from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.assignment import AssignedTask, Payload
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.volumes.dump_settings import DumpSettings
@@ -67,6 +69,20 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
     loader: DumpLoader | None = None
 
 
+class Servers(FullJSON, frozen=True, kw_only=True):
+    """A database's service before and after an upgrade."""
+
+    old: DumpLoader
+    new: DumpLoader
+
+
+class SwitchJob(FullJSON, frozen=True, kw_only=True):
+    """Stage the files of another major version. `servers` make them, if no copy has them."""
+
+    switch: DataSwitch
+    servers: Servers | None = None
+
+
 class BackedUp(FullJSON, frozen=True, kw_only=True):
     """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked.
 
@@ -82,9 +98,10 @@ class BackedUp(FullJSON, frozen=True, kw_only=True):
 
 
 class Staged(FullJSON, frozen=True, kw_only=True):
-    """A complete copy beside its volume."""
+    """A complete copy beside its volume. `compared`: what an upgrade found in both."""
 
     id: str
+    compared: str = ""
     warnings: tuple[str, ...] = ()
 
 

@@ -259,6 +259,12 @@ _VICTIM = Example(target="victim")
 _CONNECTION = Example(target="bridge", body={"Container": "nosuch"})
 _NO_REMOTE = Example(skip=("remote",))
 _JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
+_SWITCH = {
+    **dict.fromkeys(("Service", "Volume", "NodeID", "Hostname"), "nosuch"),
+    "Present": {"Major": "16"},
+    "Wanted": {"Major": "17"},
+    "Copy": "copy",
+}
 _OF_AGENT = _VOLUME_ROUTES | {
     shoal_routes.MACHINE_REBOOT: Example(body={"BootID": "another"}),
     git_routes.REVIEW_FILES_REMOVE: Example(body={"Digests": ["sha256:0"]}),
@@ -267,6 +273,7 @@ _OF_AGENT = _VOLUME_ROUTES | {
     ),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
+    shoal_routes.JOB_SWITCH: Example(body={"Switch": _SWITCH}),
     shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),
     docker_routes.EVENTS: _EVENTS,
     docker_routes.CONTAINER_CREATE: Example(body=CONTAINER),

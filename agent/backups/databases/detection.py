@@ -48,11 +48,11 @@ def data_directories(volume: Path, also_at: Iterable[str] = ()) -> list[DataDire
 
     An empty volume may be Redis's.
     """
-    with _below(volume, "") as top:
+    with below(volume, "") as top:
         found = list(_search(top, ()))
         may_be_redis = all(matches(e.name, _BEFORE_REDIS_SAVES) for e in _entries(top, 0))
     for path in also_at:
-        with suppress(FileNotFoundError, NotADirectoryError), _below(volume, path) as directory:
+        with suppress(FileNotFoundError, NotADirectoryError), below(volume, path) as directory:
             if (kind := _kind_of(directory)) is not None and (kind, path) not in found:
                 found.append((kind, path))
     # A file of Redis is complete at any time, and may as well be a copy that a user made.
@@ -75,7 +75,7 @@ def directory_of(volume: Path, kind: DumpFormat) -> DataDirectory | None:
 
 def own_entries(volume: Path, path: str, own: OwnFiles) -> tuple[set[str], set[str]]:
     """Return the names in a data directory that are the database's, and the others."""
-    with _below(volume, path) as directory:
+    with below(volume, path) as directory:
         names = set(os.listdir(directory))
         owned = {n for n in names if matches(n, own.names) or _holds(directory, n, own)}
     return owned, names - owned
@@ -140,7 +140,7 @@ def _holds(directory: int, name: str, own: OwnFiles) -> bool:
 
 
 @contextmanager
-def _below(volume: Path, path: str) -> Iterator[int]:
+def below(volume: Path, path: str) -> Iterator[int]:
     with ExitStack() as stack:
         directory = stack.enter_context(_opened(None, str(volume)))
         for name in path.split("/") if path else ():

@@ -57,7 +57,8 @@ trap 'exit 1' TERM
 { pg_dumpall --no-password --no-tablespaces || kill $$; } | with_properties
 """
 
-# The roles come first in a dump. The superuser exists, and keeps the service's password.
+# The roles come first in a dump. The superuser exists, and keeps the service's password,
+# except in an upgrade.
 #
 # A dump empties search_path, so a function that names another without its schema fails in an
 # index or a generated column. A repair gives each database, before its first table, its own
@@ -77,7 +78,7 @@ FROM pg_database
 WHERE datname = :'name' AND datname NOT IN ('postgres', 'template0', 'template1') \gexec
 END
 
-[ -z "${SHOAL_NO_PASSWORD:-}" ] || password=
+[ -z "${SHOAL_NO_PASSWORD:-}${SHOAL_UPGRADE:-}" ] || password=
 without_superuser() {
     while IFS= read -r line; do
         case $line in
@@ -120,7 +121,8 @@ END
 [ -z "$created" ] || warn "database $database is empty: the backup has only $created"
 others=$(sql -c "SELECT string_agg(rolname, ', ') FROM pg_authid
     WHERE rolcanlogin AND rolpassword IS NOT NULL AND rolname <> current_user")
-[ -z "$others" ] || warn "these roles have their passwords of the backup again: $others"
+[ -z "$others" ] || [ -n "${SHOAL_UPGRADE:-}" ] ||
+    warn "these roles have their passwords of the backup again: $others"
 for name in $(sql -c 'SELECT oid FROM pg_database WHERE NOT datistemplate'); do
     PGDATABASE=$(sql -c "SELECT datname FROM pg_database WHERE oid = $name") \
         psql --no-psqlrc --no-password -q -c ANALYZE ||

@@ -416,6 +416,9 @@ JOB_BACK_UP = Route(
 JOB_STAGE = Route(
     "POST", "/shoal/volume-jobs/stage", ADMIN, stream=True, audit=None, feature="volume jobs"
 )
+JOB_SWITCH = Route(
+    "POST", "/shoal/volume-jobs/switch", ADMIN, stream=True, audit=None, feature="volume jobs"
+)
 JOB_TEST = Route(
     "POST", "/shoal/volume-jobs/test", ADMIN, stream=True, audit=None, feature="volume jobs"
 )

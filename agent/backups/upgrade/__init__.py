@@ -1,0 +1,1 @@
+"""Upgrades the files of a PostgreSQL volume to another major version."""
