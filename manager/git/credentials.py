@@ -3,6 +3,7 @@
 import base64
 import binascii
 import hashlib
+import re
 from collections.abc import Sequence
 
 import msgspec
@@ -71,15 +72,21 @@ def fingerprint(key: str) -> str:
 
 def expected_fingerprints(text: str) -> set[str]:
     """Read fingerprints or public keys, also in the output of `ssh-keygen` or `ssh-keyscan`."""
-    words = text.split()
-    found = {word.rstrip("=") for word in words if word.startswith(_FINGERPRINT)}
+    lines = (line for line in text.splitlines() if not line.lstrip().startswith(("#", "@")))
+    words = re.findall(r"[\w+/=:]+", " ".join(lines))  # no comment, and no @revoked key
+    found = {
+        _FINGERPRINT + word[len(_FINGERPRINT) :].rstrip("=")
+        for word in words
+        if word.upper().startswith(_FINGERPRINT)
+    }
     try:
         found |= {fingerprint(f"key {word}") for word in words if word.startswith("AAAA")}
     except (binascii.Error, ValueError):
         found = set()
-    if words and not found:
+    if text.strip() and not found:
         raise InvalidArgument(
-            "--host-key: give the server's fingerprint (SHA256:...) or its public key",
+            "--host-key: give the server's fingerprint (SHA256:...), its public key, or an"
+            " existing file with one of them",
             field="HostKey",
         )
     return found

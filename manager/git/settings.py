@@ -42,6 +42,8 @@ def with_settings(source: GitSource, request: SourceRequest, now: datetime) -> G
     branch = _one(request.branch, source.branch, "--branch").removeprefix("refs/heads/")
     check_branch(branch)
     refresh = _one(request.refresh, source.refresh, "--refresh")
+    if refresh.lower() in ("none", "off"):
+        refresh = ""
     if request.refresh and refresh and (why := why_no_refresh(refresh, now)):
         raise InvalidArgument(f"--refresh: {why}", field="Refresh")
     email = _one(request.email or None, source.email, "--email")
@@ -60,7 +62,12 @@ def with_settings(source: GitSource, request: SourceRequest, now: datetime) -> G
         # A deploy without the flag would keep the domains of the last one.
         domains=domains or ((NO_DOMAIN,) if source.domains else ()),
         email=email,
-        review=_many(request.review, source.review, "--review", _check_pattern),
+        review=_many(
+            request.review and _patterns(request.review),
+            source.review,
+            "--review",
+            _check_pattern,
+        ),
         refresh=refresh,
     )
 
@@ -112,6 +119,19 @@ def _check_domain(flag: str) -> None:
             parse_routes(name)
     except ValueError as error:
         raise InvalidArgument(f"--domain: {error}") from error
+
+
+def _patterns(given: Iterable[str]) -> list[str]:
+    """Split lists of patterns. `[,]` matches a comma in a branch's name."""
+    patterns: list[str] = []
+    for text in (_text(item.strip(), "--review") for item in given):
+        if re.search(r"\{.*,.*\}", text):
+            raise InvalidArgument(
+                f"--review: the braces in {text!r} are not expanded: list each pattern, as in"
+                " 'feature/*,fix/*'"
+            )
+        patterns += re.findall(r"(?:\[[^]]+\]|[^, ])+", text)
+    return [pattern.removeprefix("refs/heads/") for pattern in patterns]
 
 
 def _check_pattern(pattern: str) -> None:

@@ -1,6 +1,7 @@
 """Reads passwords from a prompt or stdin, since other users can see command arguments."""
 
 import getpass
+import re
 import sys
 
 from shoal.model.errors import InvalidArgument
@@ -8,9 +9,10 @@ from shoal.model.formats.text_encoding import decode_text
 
 
 def read_secret(what: str, *, confirm: bool = False) -> str:
-    """Prompt on the terminal, or read stdin if it is not a terminal."""
+    """Prompt on the terminal, or read stdin if it is not a terminal. Skip blank lines."""
     if not sys.stdin.isatty():
         secret = decode_text(sys.stdin.buffer.read(1 << 16), f"the {what}").rstrip("\r\n")
+        secret = "\n".join(filter(str.strip, re.split(r"[\r\n]", secret))) or secret
     else:
         try:
             secret = getpass.getpass(f"{what.capitalize()}: ")

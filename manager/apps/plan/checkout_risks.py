@@ -15,6 +15,7 @@ _NAMED = 10
 
 
 def checkout_risks(
+    app: str,
     old: WrittenProject | None,
     new: WrittenProject | None,
     stored: Collection[str],
@@ -34,7 +35,8 @@ def checkout_risks(
     if names:
         yield _risk(
             f"the repository lacks the value of {_listed(names)} that the last deploy took from"
-            f" the shell or .env in {old.directory}. To keep it, store it with `shoal env set`"
+            f" the shell or .env in {old.directory}. To keep it, store it with"
+            f" `shoal env set --app {app}`"
         )
     changed = _changed_in_environments(steps)
     for file, values in sorted(old.env_files.items()):
@@ -44,7 +46,7 @@ def checkout_risks(
             yield _risk(
                 f"the repository lacks the value of {_listed(names)} that the last deploy took"
                 f" from {file} in {old.directory}. To keep it, run `shoal env import {file}"
-                " --service SERVICE` there"
+                f" --service SERVICE --app {app}` there"
             )
     if files := set(old.merged) - set(new.merged):
         yield _risk(

@@ -167,7 +167,7 @@ class Pipeline:
         if target.deploy and target.deploy.is_from_git:
             files = state.sources.files(), target.deploy.files
             stored = state.settings.stored.variables
-            risks += tuple(checkout_risks(*files, stored, plan.services))
+            risks += tuple(checkout_risks(target.app.name, *files, stored, plan.services))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),

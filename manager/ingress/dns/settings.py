@@ -52,11 +52,12 @@ def parse_access(request: ZoneRequest) -> Access:
         raise InvalidArgument(f"a zone has no wildcard: connect {zone[2:]}, then add {zone}")
     if request.provider not in list(Provider):
         raise InvalidArgument(f"the provider must be one of {', '.join(Provider)}")
+    typed = request.server.strip()
     if request.provider == Provider.RFC2136:
-        server = host_and_port(*parse_server(request.server))
+        server = host_and_port(*parse_server(typed))
         credential = _tsig_key(request.credential)
     else:
-        server = _api_url(request.server) if request.server else ""
+        server = _api_url(typed) if typed else ""
         if not _TOKEN.fullmatch(credential := request.credential.strip()):
             raise InvalidArgument("the API token must be one word of ASCII characters")
     return Access(zone=zone, provider=request.provider, server=server, credential=credential)

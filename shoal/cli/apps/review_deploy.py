@@ -15,6 +15,7 @@ from shoal.cli.apps.review_files import (
     check_sent_files,
     files_of_a_clone,
     how_to_set,
+    how_to_set_secret,
     private_patterns,
 )
 from shoal.cli.apps.review_listing import lifetime, list_reviews
@@ -55,7 +56,9 @@ class ReviewDeploy:
         self._plan = plan
         self._settings = settings = plan.settings or SettingsList()
         names = [variable.name for variable in settings.variables]
-        self._files = TrackedFiles(folder.files, folder.directory, folder.found.files, names)
+        self._files = TrackedFiles(
+            plan.of, folder.files, folder.directory, folder.found.files, names
+        )
 
     @classmethod
     async def begin(cls, client: Client, folder: ProjectFolder, request: ReviewRequest) -> Self:
@@ -88,18 +91,19 @@ class ReviewDeploy:
             self._folder.options,
             name=plan.app,
             environment=environment,
-            how_to_set=how_to_set(),
+            how_to_set=how_to_set(plan.of),
         )
         if not options.files:
             options = replace(options, files=files_of_a_clone(self._folder.found, say))
         try:
             project = ProjectFolder(options, self._files).load_with(self._settings)
         except InvalidArgument as error:
-            raise _with_advice(error) from error
+            raise _with_advice(plan.of, error) from error
         if missing := sorted(project.unset):
             raise InvalidArgument(
                 "a review app gets no variables of the shell, of production or of an untracked"
-                f" .env. It lacks {first_names(missing, _NAMED)}: {how_to_set(missing[0])}"
+                f" .env. It lacks {first_names(missing, _NAMED)}:"
+                f" {how_to_set(plan.of, missing[0])}"
             )
         tools = {name: local[name] for name in _OF_BUILD_TOOLS if name in local}
         return replace(project, environment={**project.environment, **tools})
@@ -120,7 +124,7 @@ class ReviewDeploy:
             say(f"A review app runs no scheduled jobs, so it lacks {', '.join(jobs)}.")
         project = with_own_image_names(replace(project, document=document))
         self._check_objects(project)
-        check_sent_files(project)
+        check_sent_files(plan.of, project)
         private = (*private_patterns(project, self._files.withheld), *project.private_files)
         project = replace(project, private_files=private, is_review=True)
         return _without_stored_values(project) if self._request.dry_run else project
@@ -145,8 +149,8 @@ class ReviewDeploy:
             for key in (reference["source"] for reference in service.get("secrets", ())):
                 if key not in stored and (key not in secrets or secrets[key].get("external")):
                     raise InvalidArgument(
-                        f"a review app gets no secrets of production. It lacks {key}: run"
-                        f" `shoal secret set --review {key}`"
+                        f"a review app gets no secrets of production. It lacks {key}:"
+                        f" {how_to_set_secret(self._plan.of, key)}"
                     )
         for kind in ("networks", "volumes", "configs"):
             for key, declared in project.document[kind].items():
@@ -187,13 +191,13 @@ def _print_lifetime(claim: ReviewClaim) -> None:
     print(printable_lines(f"{text}."), flush=True)
 
 
-def _with_advice(error: InvalidArgument) -> InvalidArgument:
+def _with_advice(app: str, error: InvalidArgument) -> InvalidArgument:
     """Add the advice for a review app where the loader has given none."""
     text, place = str(error), error.field.split(".")
     if place[0] == "secrets" and place[-1] == "file":
-        text += f". For a review app, run `shoal secret set --review {'.'.join(place[1:-1])}`"
+        text += f". For a review app, {how_to_set_secret(app, '.'.join(place[1:-1]))}"
     elif any(isinstance(cause, MissingVariable) and cause.hint for cause in causes_of(error)):
-        text += f". For a review app, {how_to_set()}"
+        text += f". For a review app, {how_to_set(app)}"
     return InvalidArgument(text, field=error.field)
 
 

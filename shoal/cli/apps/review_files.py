@@ -37,8 +37,14 @@ class TrackedFiles:
     """
 
     def __init__(
-        self, files: Files, directory: Path, merged: Collection[Path], names: Collection[str]
+        self,
+        app: str,
+        files: Files,
+        directory: Path,
+        merged: Collection[Path],
+        names: Collection[str],
     ) -> None:
+        self._app = app
         self._files = files
         self._directory = directory
         self._merged = merged
@@ -58,7 +64,8 @@ class TrackedFiles:
         if missing or not (listed or self._names):
             raise InvalidArgument(
                 f"{name} is not in Git, so a review app gets its own variables instead. It"
-                f" lacks {first_names(missing, _NAMED) or 'them'}: {how_to_set(*missing[:1])}"
+                f" lacks {first_names(missing, _NAMED) or 'them'}:"
+                f" {how_to_set(self._app, *missing[:1])}"
             )
         return "".join(f"{key}\n" for key in self._names)
 
@@ -69,8 +76,13 @@ class TrackedFiles:
         return path in self.withheld
 
 
-def how_to_set(variable: str = "KEY") -> str:
-    return f"run `shoal env set --review {variable}=VALUE`"
+def how_to_set(app: str, variable: str = "KEY") -> str:
+    """The advice names the app, since the reader's folder may select another one."""
+    return f"run `shoal env set --review {variable}=VALUE --app {app}`"
+
+
+def how_to_set_secret(app: str, name: str = "NAME") -> str:
+    return f"run `shoal secret set --review {name} --app {app}`"
 
 
 def files_of_a_clone(found: Discovered, warn: Callable[[str], None]) -> list[str]:
@@ -84,20 +96,20 @@ def files_of_a_clone(found: Discovered, warn: Callable[[str], None]) -> list[str
     return list(map(str, tracked))
 
 
-def check_sent_files(project: Project) -> None:
+def check_sent_files(app: str, project: Project) -> None:
     """Refuse an untracked secret, config or bound file, which cannot start empty."""
     document, directory = project.document, project.directory
     for key, secret in document.get("secrets", {}).items():
         if "file" in secret and not is_tracked(directory, directory / secret["file"]):
             raise InvalidArgument(
                 f"secrets.{key}: {secret['file']} is not in Git, so a review app does not get"
-                f" it: run `shoal secret set --review {key}`"
+                f" it: {how_to_set_secret(app, key)}"
             )
     for key, secret in project.build_secrets.items():
         if "file" in secret and not is_tracked(directory, directory / secret["file"]):
             raise InvalidArgument(
                 f"secrets.{key}: {secret['file']} is not in Git, so a review app's build does"
-                f" not get it: write `environment: KEY` instead, and {how_to_set()}"
+                f" not get it: write `environment: KEY` instead, and {how_to_set(app)}"
             )
     configs = [
         (one["file"], True) for one in document.get("configs", {}).values() if "file" in one
@@ -109,7 +121,7 @@ def check_sent_files(project: Project) -> None:
         if path.is_file() and not (is_safe or is_tracked(directory, path)):
             raise InvalidArgument(
                 f"{source} is not in Git, so a review app does not get it: add it to Git, or if"
-                " it is secret, make it a secret and run `shoal secret set --review NAME`"
+                f" it is secret, make it a secret and {how_to_set_secret(app)}"
             )
 
 

@@ -51,7 +51,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     elif domains:
         print_domains(domains)
     else:
-        say(f"{app} has no domain. Add one with `shoal domain add DOMAIN`.")
+        say(f"{app} has no domain. Add one with `shoal domain add DOMAIN --app {app}`.")
     return 0
 
 

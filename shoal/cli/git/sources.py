@@ -1,6 +1,7 @@
 """`shoal git add` and `shoal git rm`."""
 
 import argparse
+import os
 from functools import partial
 
 from shoal.cli.apps.app_selection import app_name
@@ -15,9 +16,11 @@ from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET
 from shoal.model.api.git_sources import SourceRequest, SourceStatus
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.text_encoding import decode_text
 from shoal.model.git.reviews import DEFAULT_LIMIT
 
 _NONE = "none"
+_MAX_KEY_BYTES = 64 << 10
 
 
 def add_settings(parser: argparse.ArgumentParser) -> None:
@@ -35,7 +38,7 @@ def add_settings(parser: argparse.ArgumentParser) -> None:
     add("--review-domain", metavar="DOMAIN", help="serve review apps one label below it")
     add("--review-limit", type=int, metavar="N", help=f"at most N (default: {DEFAULT_LIMIT})")
     add("--refresh", metavar="SCHEDULE", help="follow moved image tags, such as @weekly")
-    add("--host-key", default="", help="SSH: the server's fingerprint or public key")
+    add("--host-key", default="", help="SSH: the server's fingerprint, public key, or its file")
     add("--username", help="HTTPS: the user whose token it is")
     add(
         "--token-stdin",
@@ -84,11 +87,30 @@ def _request(arguments: argparse.Namespace) -> SourceRequest:
         review_domain=arguments.review_domain,
         review_limit=arguments.review_limit,
         refresh=_setting(arguments.refresh),
-        host_key=arguments.host_key,
+        host_key=_host_key(arguments.host_key),
         username=arguments.username,
         ca=ca and read_pem_files([ca]),
         token=read_secret("token") if arguments.token_stdin else None,
     )
+
+
+def _host_key(value: str) -> str:
+    """Return the text of `--host-key`, or that of the file which it names."""
+    if not os.path.exists(path := os.path.expanduser(value)):
+        return value
+    try:
+        with open(path, "rb") as file:
+            content = file.read(_MAX_KEY_BYTES + 1)
+    except OSError as error:
+        raise InvalidArgument(f"--host-key: cannot read {value}: {error.strerror}") from error
+    text = decode_text(content, value, replace=True)
+    # An empty value would trust any key.
+    if len(content) > _MAX_KEY_BYTES or "PRIVATE KEY" in text or not text.strip():
+        raise InvalidArgument(
+            f"--host-key: {value} must hold the server's public keys or fingerprints, in at"
+            f" most {_MAX_KEY_BYTES >> 10} KiB"
+        )
+    return text
 
 
 def _setting(value: str | None) -> str | None:

@@ -55,7 +55,7 @@ _PAUSES = (4, 8)
 _STORE_VALUES = (
     "A deploy from git has only the repository's files: store other values with"
     " `shoal env set --app {app}` or `shoal secret set --app {app}`. For an `env_file`, run"
-    " `shoal env import FILE --service SERVICE`, and remove that line"
+    " `shoal env import FILE --service SERVICE --app {app}`, and remove that line"
 )
 
 

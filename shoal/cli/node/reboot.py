@@ -44,6 +44,7 @@ def add_commands(commands: Subcommands) -> None:
     parser.add_argument(
         "--schedule",
         metavar="CRON",
+        type=lambda text: _OFF if text.strip().lower() in (_OFF, "none") else text,
         help="reboot at these times instead of now, such as '0 4 * * SUN' (UTC); or off",
     )
     add_yes_argument(parser)

@@ -62,6 +62,12 @@ async def settings_owner(client: Client, arguments: argparse.Namespace) -> str:
     return review_scope(app)
 
 
+def owner_flags(owner: str) -> str:
+    """Return the flags that select a result of `settings_owner` in any folder."""
+    app = owner.removesuffix(SCOPE_SUFFIX)
+    return f"--app {app}" + " --review" * (app != owner)
+
+
 async def send_change(client: Client, arguments: argparse.Namespace) -> int:
     """Send `arguments.change`, show its rollout, and return the exit status."""
     app = await settings_owner(client, arguments)

@@ -14,6 +14,7 @@ from shoal.cli.settings.changes import (
     add_group,
     explain_failed,
     list_settings,
+    owner_flags,
     send_change,
     services_text,
     settings_owner,
@@ -136,8 +137,8 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     elif arguments.reveal and name:
         print(variables[0].value)
     elif not variables:
-        flag = " --review" * arguments.review
-        say(f"{app} has no stored variables. Add one with `shoal env set{flag} KEY=VALUE`.")
+        command = f"shoal env set KEY=VALUE {owner_flags(app)}"
+        say(f"{app} has no stored variables. Add one with `{command}`.")
     else:
         now = SystemClock().now()
         print_table(

@@ -12,6 +12,7 @@ from shoal.cli.settings.changes import (
     add_group,
     explain_failed,
     list_settings,
+    owner_flags,
     send_change,
     services_text,
     settings_owner,
@@ -75,8 +76,8 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(secrets)
     elif not secrets:
-        flag = " --review" * arguments.review
-        say(f"{app} has no stored secrets. Add one with `shoal secret set{flag} NAME`.")
+        command = f"shoal secret set NAME {owner_flags(app)}"
+        say(f"{app} has no stored secrets. Add one with `{command}`.")
     else:
         rows = (
             (one.name, services_text(one, is_review=arguments.review), ago(one.updated_at, now))

@@ -10,7 +10,7 @@ from shoal.cli import confirmation, subcommands
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from tests.integration.client import test_rollout
 from tests.integration.client.test_canary_commands import parse
 from tests.integration.client.test_rollout import answer
@@ -79,7 +79,7 @@ async def test_add_prints_the_key_and_exits_by_the_result(shoal, router, state, 
 
 
 async def test_add_sends_only_what_is_given(shoal, router, sent, monkeypatch):
-    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"s3cret\n")))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"\r\ns3cret\r\n  \n")))
     answer(router, "PUT", GIT, SOURCE)
     flags = "--review a/* --review b --refresh none -f none --token-stdin --detach"
     assert (await shoal(f"add shop {URL} {flags}"))[0] == 0
@@ -194,3 +194,15 @@ async def test_ls_has_a_row_for_each_branch_and_says_what_is_wrong(shoal, router
 async def test_rm_says_what_becomes_of_review_apps(shoal, router):
     answer(router, "DELETE", GIT, replace(SOURCE, notices=("1 review app will be removed",)))
     assert (await shoal("rm shop"))[1].endswith("stays.\n1 review app will be removed\n")
+
+
+async def test_host_key_is_read_from_a_file_with_public_keys(shoal, router, sent, tmp_path):
+    answer(router, "PUT", GIT, SOURCE)
+    file = tmp_path / "key"
+    for refused in (" \n", "-----BEGIN OPENSSH PRIVATE KEY-----", "A" * 70_000):
+        file.write_text(refused)
+        with pytest.raises(InvalidArgument, match="must hold the server's public keys"):
+            await shoal(f"add shop {URL} -d --host-key {file}")
+    file.write_text("ssh-ed25519 AAAA", encoding="utf-16")
+    await shoal(f"add shop {URL} -d --host-key {file}")
+    assert [request.host_key for request in sent] == ["ssh-ed25519 AAAA"]

@@ -192,10 +192,10 @@ async def test_review_app_runs_beside_production_with_nothing_of_it(reviews: Rev
     await reviews.app.set(KEY="live")
     await reviews.app.set_secret(token=b"live")
     await reviews.app.deploy(SHOP)
-    with pytest.raises(InvalidArgument, match="shoal env set --review KEY="):
+    with pytest.raises(InvalidArgument, match="shoal env set --review KEY=VALUE --app shop`"):
         await reviews.deploy(files={".env": "KEY=live"}, shell={"KEY": "live"})
     await reviews.change(SHARED, VariablesChange(set={"KEY": "test"}))
-    with pytest.raises(InvalidArgument, match="shoal secret set --review token"):
+    with pytest.raises(InvalidArgument, match="shoal secret set --review token --app shop`"):
         await reviews.deploy()
     await reviews.share()
     assert (await reviews.deploy(dry_run=True)).changes
@@ -227,7 +227,7 @@ async def test_later_of_a_shared_and_an_own_value_counts_from_the_next_deploy(re
         await reviews.deploy()
     assert reviews.values() == ("KEY=second", b"second")
     await reviews.change(SHARED, SecretsChange(remove=("token",)))
-    with pytest.raises(InvalidArgument, match="shoal secret set --review token"):
+    with pytest.raises(InvalidArgument, match="shoal secret set --review token --app shop`"):
         await reviews.deploy()
 
 
@@ -270,7 +270,9 @@ async def test_domain_that_only_production_s_commands_gave_is_inherited(reviews:
 async def test_untracked_files_are_replaced_or_refused(reviews: Reviews):
     compose = "services: {web: {image: 'web:1', env_file: app.env}}"
     files = {"app.env": "KEY=live"}
-    with pytest.raises(InvalidArgument, match=r"app.env is not in Git.*--review KEY="):
+    with pytest.raises(
+        InvalidArgument, match=r"app.env is not in Git.*--review KEY=VALUE --app shop`"
+    ):
         await reviews.deploy(compose, files=files)
     await reviews.share()
     for present in (files, {}):
@@ -284,7 +286,7 @@ async def test_untracked_files_are_replaced_or_refused(reviews: Reviews):
     assert not container_of(reviews.spec()).env
     secret = "services: {web: {image: 'web:1', secrets: [k]}}\nsecrets: {k: {file: k.txt}}"
     for present in ({"k.txt": "live"}, {}):
-        with pytest.raises(InvalidArgument, match="shoal secret set --review k"):
+        with pytest.raises(InvalidArgument, match="shoal secret set --review k --app shop`"):
             await reviews.deploy(secret, files=present)
     bind = "services: {web: {image: 'web:1', volumes: ['./k.txt:/k:ro']}}"
     with pytest.raises(InvalidArgument, match=r"k\.txt is not in Git"):

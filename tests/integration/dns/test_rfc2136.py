@@ -34,7 +34,7 @@ def knot() -> Iterator[Knot]:
 def access(knot: Knot, key: str = "") -> Access:
     key = key or knot.key_file.read_text()
     return parse_access(
-        ZoneRequest(zone=ZONE, provider="rfc2136", server=knot.server, credential=key)
+        ZoneRequest(zone=ZONE, provider="rfc2136", server=f" {knot.server} ", credential=key)
     )
 
 

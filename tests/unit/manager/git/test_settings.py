@@ -40,6 +40,8 @@ REFUSED: list[dict[str, Any]] = [
     *({"Refresh": schedule} for schedule in ("often", "*/30 * * * *", "0,5 3 * * 0")),
     {"Review": ["feature/*"]},
     {"Review": ["feature/"], "ReviewDomain": "review.test"},
+    {"Review": ["{feature,fix}/*"], "ReviewDomain": "review.test"},
+    {"HostKey": f"@revoked git.test {host_key('first')}"},
     {"ReviewLimit": 0},
 ]
 
@@ -89,7 +91,12 @@ async def test_changed_host_key_needs_the_flag(cluster: GitCluster) -> None:
     assert (await cluster.add("wiki", URL="ssh://git@git.test/wiki")).host_keys == pinned
     with pytest.raises(ClusterError, match="does not have the key"):
         await cluster.add(HostKey=pinned[0])
-    for typed in (f"git.test {new}", f"256 {fingerprint(new)} root (ED25519)"):
+    for typed in (
+        f"git.test {new}",
+        f"256 {fingerprint(new)} root (ED25519)",
+        f"ED25519 key fingerprint is {fingerprint(new)}.",
+        f"# git.test:22\r\n\r\ngit.test {new}\r\n",
+    ):
         assert (await cluster.add(HostKey=typed)).host_keys == (fingerprint(new),)
 
 
@@ -131,3 +138,10 @@ def test_log_keeps_its_end() -> None:
     assert ("dropped" in lines[0], int(lines[-1])) == (True, 9_999)
     assert sum(map(len, lines)) <= MAX_CHARACTERS
     assert log.since(9_999) == lines[-1:]
+
+
+@with_git
+async def test_lists_of_patterns_are_split_and_off_ends_a_refresh(cluster: GitCluster) -> None:
+    await cluster.add(Refresh="@daily", ReviewDomain="review.test")
+    status = await cluster.add(Review=["a/*,b/*, refs/heads/c", "d[,]e f,"], Refresh=" OFF")
+    assert (status.review, status.refresh) == (("a/*", "b/*", "c", "d[,]e", "f"), "")

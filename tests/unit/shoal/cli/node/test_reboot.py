@@ -71,6 +71,7 @@ async def advance(
         ("--cancel", "--dry-run"),
         ("--cancel", "--schedule", "@daily"),
         ("--schedule", "off", "--dry-run"),
+        ("--all", "--schedule", "OFF ", "--dry-run"),
         ("--schedule", "@daily"),
         ("--all", "--schedule", ""),
     ],
