@@ -5,6 +5,7 @@ The command prints its usual text, which goes to stderr, and notes facts in `cur
 
 import argparse
 import sys
+from collections.abc import Callable
 from contextlib import redirect_stdout
 from contextvars import ContextVar
 from typing import Literal
@@ -58,15 +59,15 @@ def current_result() -> RolloutOutput:
 
 def add_json_result(parser: argparse.ArgumentParser) -> None:
     """Add `--json` to a command whose action is set."""
-    action = parser.get_default("action")
+    action: Callable[[argparse.Namespace], int] = parser.get_default("action")
 
     def run(arguments: argparse.Namespace) -> int:
         if not arguments.json:
-            return int(action(arguments))
+            return action(arguments)
         token, status = _RESULT.set(output := RolloutOutput()), _SIGNALED
         try:
             with redirect_stdout(sys.stderr):
-                status = int(action(arguments))
+                status = action(arguments)
         except Exception as error:
             status = 1
             output.note_error(

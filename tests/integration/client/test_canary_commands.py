@@ -112,7 +112,7 @@ async def test_deploy_tells_to_upgrade_an_older_manager(
         deploy, "run_with_client", lambda arguments, verb: verb(client, arguments)
     )
     with pytest.raises(FailedPrecondition, match=f"^{feature} needs Shoal 0.3.*upgrade it"):
-        await deploy.run(parse(f"deploy --name shop {flags}"))
+        await (arguments := parse(f"deploy --name shop {flags}")).action(arguments)
 
 
 async def test_promote_tells_to_upgrade_an_older_manager(client):
