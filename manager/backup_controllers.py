@@ -11,6 +11,7 @@ from manager.wiring import ManagerParts
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.backup import BackupSchedule
+from shoal.model.data_work import DataWork
 from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import Cluster, Node, Service
 from shoal.model.restore_tests import RestoreTestRecord
@@ -82,6 +83,7 @@ def _has_volume_backups(view: View) -> bool:
         view.all_keyed(VolumeSchedule)
         or view.all_keyed(VolumeBackupRecord)
         or view.all_keyed(AppRestore)
+        or view.all_keyed(DataWork)
     )
 
 
@@ -113,7 +115,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         woken_by=(
             *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
             *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
-            RestoreTestRecord,
+            *(RestoreTestRecord, DataWork),
         ),
         batch_seconds=0.2,
         needed_if=_has_volume_backups,

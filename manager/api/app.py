@@ -155,10 +155,11 @@ async def load_observability(backend: Backend) -> tuple[object, ...]:
 
 async def load_recovery(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that restore an app without its project."""
-    await import_in_thread("manager.api.definition_restore")
+    await import_in_thread("manager.api.data_rollback", "manager.api.definition_restore")
+    from manager.api.data_rollback import DataRollbackHandlers
     from manager.api.definition_restore import DefinitionRestoreHandlers
 
-    return (DefinitionRestoreHandlers(backend),)
+    return DefinitionRestoreHandlers(backend), DataRollbackHandlers(backend)
 
 
 async def load_reviews(backend: Backend) -> tuple[object, ...]:

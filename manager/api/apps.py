@@ -104,7 +104,8 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_HISTORY)
     async def history(self, call: Call) -> web.StreamResponse:
-        return call.json(history((await self._backend.read(call)).memory, call.parts["app"]))
+        view = (await self._backend.read(call)).memory
+        return call.json(history(view, call.parts["app"], self._backend.clock.now()))
 
     @handles(shoal_routes.APP_ROLLOUT)
     async def rollout(self, call: Call) -> web.StreamResponse:

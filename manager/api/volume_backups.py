@@ -19,7 +19,7 @@ from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
 from manager.capabilities import has_capability
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
+from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_backups import (
@@ -164,12 +164,8 @@ class VolumeBackupHandlers:
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)
         planned = restore_plan.plan_restore(self._memory, app, request, saved)
-        if caller_apps():
-            nodes = NodeVolumes(self._backend.agents)
-            await rights.check_own(self._memory, planned.volumes, nodes)
-        if caller_is_limited():
-            checks = self._operations.checks
-            await rights.check_unprivileged(self._memory, planned.volumes, checks)
+        nodes = NodeVolumes(self._backend.agents)
+        await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)
         if not request.skip_backup:
             await self._check_present_data_can_be_saved(request, planned.volumes)
         return planned

@@ -18,6 +18,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import peers, waits_for_database
+from manager.backup.volumes.rollout_backups import advancing
 from manager.backup.volumes.status import (
     Schedule,
     is_requested,
@@ -26,13 +27,15 @@ from manager.backup.volumes.status import (
     schedule_of,
 )
 from manager.controller_runner import Jobs
+from manager.data_locks import awaited_work
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store.keyed_changes import insert
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Change, Delete, Update
+from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.data_work import DataWork
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
 from shoal.model.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
@@ -72,6 +75,10 @@ class VolumeBackups:
         covered = [v for v in volumes if schedule is not None and schedule.backs_up(v)]
         if changes := list(self._record_changes(volumes, covered, now)):
             await self._write(changes)
+            return 0.0
+        awaited = filter(None, (advancing(view, w.app, now) for w in view.all_keyed(DataWork)))
+        if groups := [Group(changes, "backup before a rollout") for changes in awaited]:
+            await self._tools.commit.write(groups)
             return 0.0
         restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
         reserved = {name for restore in restores for name in _repositories(restore)}
@@ -164,13 +171,13 @@ class VolumeBackups:
     def _start_due(
         self, schedule: Schedule, volumes: Sequence[AppVolume], now: datetime
     ) -> Iterator[float]:
-        """Start the longest due backups; yield the seconds after which to look again."""
+        """Start awaited backups, then the longest due; yield the seconds until the next."""
         view = self._view
         records = {volume: record_of(view, volume.key, now) for volume in volumes}
         times = {
             v: next_backup_at(view, schedule, record, now) for v, record in records.items()
         }
-        for volume in sorted(volumes, key=times.__getitem__):
+        for volume in sorted(volumes, key=lambda v: (not awaited_work(view, v.app), times[v])):
             if times[volume] > now and records[volume].started_at is None:
                 yield (times[volume] - now).total_seconds()
             elif not self._has_room(volume) or self._is_held(volume):

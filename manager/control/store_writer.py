@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from manager.audit.descriptions import Description, describe
 from manager.audit.stored_log import StoredLog
 from manager.control.store_quota import StoreQuota
+from manager.data_locks import check_service_writes
 from manager.store.commit import Commit, Outcome
 from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
@@ -111,6 +112,7 @@ class StoreWriter:
             )
             if not group.changes:
                 return answer
+            check_service_writes(self._memory, group)
             needed = list(filter(self._memory.find, group.unchanged_objects))
             if self._checks and (records := await self._checks().admit(group.changes)):
                 group = replace(group, changes=(*group.changes, *records))

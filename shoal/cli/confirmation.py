@@ -25,6 +25,16 @@ async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
         raise FailedPrecondition("cancelled")
 
 
+async def confirm_plan(lines: Sequence[str], question: str, *, is_confirmed: bool) -> None:
+    """Show a plan and ask. Without a terminal, raise unless `is_confirmed`."""
+    if has_terminal() and not is_confirmed:
+        await confirm(lines, question)
+        return
+    print(*map(printable, lines), sep="\n", flush=True)
+    if not is_confirmed:
+        raise FailedPrecondition("there is no terminal for a prompt: confirm with --yes")
+
+
 async def confirm_deletion(data: Sequence[str], *, is_confirmed: bool) -> None:
     """On a terminal, ask before this data is deleted. Scripts are not asked."""
     if data and has_terminal() and not is_confirmed:

@@ -5,12 +5,15 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.model.objects import KeyedObject
 from shoal.model.requested_backups import KEPT_FOR
 
 DEPLOY_WAIT = timedelta(seconds=60)
 """How long a rollout with `BackupRule.TRY` waits for its backup."""
+ROLLBACK_RUN = "rollback-"
+"""Begins the `run` of an `AppRestore` that must not go on without its rollout."""
 
 
 class BackupRule(StrEnum):
@@ -70,8 +73,12 @@ class VersionBackup(Struct, frozen=True, kw_only=True):
         return self.snapshots[0].run
 
     @property
+    def taken_at(self) -> datetime:
+        return min(snapshot.taken_at for snapshot in self.snapshots)
+
+    @property
     def kept_until(self) -> datetime:
-        return min(snapshot.taken_at for snapshot in self.snapshots) + KEPT_FOR
+        return self.taken_at + KEPT_FOR
 
 
 class VersionBackups(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -111,12 +118,29 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     has_begun_swapping: bool = False
     detail: str = ""
     error: str = ""
+    warnings: tuple[str, ...] = ()
 
-    @property
-    def stage_after_backup(self) -> Stage:
-        return Stage.SWAP if self.job else Stage.READY
+    def after_backup(self, error: str = "") -> "DataWork":
+        """Return the work once its backup is complete, or has failed."""
+        work = replace(self, stage=Stage.SWAP if self.job else Stage.READY)
+        if not error:
+            return work
+        work, error = (
+            replace(work, backup=replace(self.backup, snapshots=())),
+            error.rstrip("."),
+        )
+        if self.rule is BackupRule.TRY:
+            warning = (
+                f"the deploy went on without a backup of {self.app}, so a rollback cannot"
+                f" return to the data from just before it: {error}"
+            )
+            return replace(work, warnings=(warning,))
+        advice = (
+            "Fix that, or update with --no-backup, after which no rollback restores the data"
+        )
+        return replace(work, stage=Stage.FAILED, error=f"its backup failed: {error}. {advice}")
 
 
-def rollback_command(app: str, backup: VersionBackup, *, by_id: bool = False) -> str:
-    """Return the command that returns to a backup and its release."""
-    return f"shoal rollback {app} {backup.of} --with-data" + f" --backup {backup.id}" * by_id
+def rollback_command(app: str, version: int, backup: str = "") -> str:
+    """Return the command that returns to a version and its data."""
+    return f"shoal rollback {app} {version} --with-data" + (backup and f" --backup {backup}")

@@ -55,6 +55,7 @@ from manager.apps.volumes.volume_options import changed_volumes
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
+from manager.data_locks import check_no_swap, check_unlocked
 from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.store.codec import encode_object
 from manager.store.keyed_changes import insert
@@ -345,6 +346,7 @@ class Deployer:
         (copy, target, plan), now = planned, self._clock.now()
         if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
+        (check_no_swap if target.intent.swap else check_unlocked)(self._memory, target.app.name)
         is_of_settings = isinstance(target.intent, ChangeValues | ChangeDomains)
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)
@@ -364,7 +366,8 @@ class Deployer:
             whole = replace(plan, objects=first.objects)
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted = replace(wanted, timeout=patience)
-            changes.append(recording(self._operations, wanted, is_new_version=is_new))
+            changes += recording(self._operations, wanted, plan.work, is_new_version=is_new)
+            changes += target.intent.swap.change(self._memory) if target.intent.swap else ()
         if is_all and isinstance(target.intent, Edit | Scale):
             edits = (step.spec_change for step in plan.services)
             changes += recording_edits(

@@ -6,7 +6,7 @@ from functools import partial
 
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.progress import Send
-from manager.apps.rollout.service_stops import stopping
+from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
@@ -23,7 +23,6 @@ from shoal.model.changes import Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.states import TaskState
 
 _NAMED = 5
 
@@ -120,11 +119,7 @@ class Stop:
 
     def _has_stopped(self, name: str) -> bool:
         return all(
-            task.ended
-            or (
-                (task.status.state < TaskState.ASSIGNED or unreachable(self._memory, task))
-                and not task.wanted
-            )
+            has_stopped(self._memory, task)
             for task in self._memory.tasks_of_service(self._services[name].id)
         )
 

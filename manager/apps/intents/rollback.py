@@ -17,7 +17,7 @@ from manager.control.lookup import visible_networks
 from manager.ingress.port_conflicts import is_web_port, ports_text
 from manager.ingress.traefik_service import proxy_service
 from manager.view import View
-from shoal.model.api.apps import RollbackRequest
+from shoal.model.api.apps import DataRollbackRequest, RollbackRequest
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.defaults import endpoint_of
@@ -52,6 +52,7 @@ def rollback_intent(view: View, version: AppVersion, request: RollbackRequest) -
         if spec.name not in present and app_of(spec.labels) == version.app
     )
     notices = tuple(_volume_notices(list(specs.values()), list(current.values())))
+    notices = () if isinstance(request, DataRollbackRequest) else notices
     app = AppSpec(name=version.app, services=services, networks=networks, notices=notices)
     return Rollback(
         app=_with_present_domains(view, app),

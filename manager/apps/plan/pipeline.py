@@ -30,6 +30,7 @@ from manager.apps.intents.transitions import next_state, specs_to_configure, sto
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
+from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
@@ -125,6 +126,8 @@ class Pipeline:
         plan = await self._placed(view, target, plan)
         if not isinstance(intent, Scale):
             plan = await with_canaries(view, target, plan, operations, ask, now)
+        history = rendered.state.history
+        plan = await with_data_work(view, history, target, plan, operations.checks, ask)
         return Planned(before, target, plan)
 
     async def _withheld(self, view: Tables, intent: Intent) -> Withheld:

@@ -67,6 +67,7 @@ from shoal.model.apps.versions import (
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.autoscaling.settings import SCALE_KEY
 from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.data_work import DataWork
 from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
@@ -109,6 +110,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
             run prints them last. Unlike `risks`, they need no confirmation.
         placement_changes: the part of `version_changes` that the scheduler reads.
         held: the services whose canaries wait for `shoal promote`.
+        work: what the rollout waits for before it writes a service.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -124,6 +126,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     placement_changes: tuple[Change, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
     held: frozenset[str] = frozenset()
+    work: DataWork | None = None
 
     @property
     def notices_of_rollout(self) -> tuple[str, ...]:

@@ -61,7 +61,8 @@ class VersionPlan:
         is_of_release = isinstance(intent, Deploy | Edit | Rollback)
         if isinstance(intent, Scale) or not (is_of_release or self._target.app.services):
             return history
-        for last in history.versions[-1:]:
+        restores_data = isinstance(intent, Rollback) and intent.swap is not None
+        for last in () if restores_data else history.versions[-1:]:
             is_same = not changes_services and are_same_specs(last.services, self._specs)
             if is_same or last.services == self._specs:
                 return self._repeated(last, changes_services=changes_services)
@@ -75,7 +76,7 @@ class VersionPlan:
         ]
         current = history.current
         is_known = current is not None and (self._target.amends or current in history.worked())
-        if is_known and not (unfinished or changes_services):
+        if is_known and not (unfinished or changes_services or restores_data):
             return history
         for version in unfinished:
             state = settled_state(history, version)

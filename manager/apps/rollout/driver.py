@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.gate import CanaryGate
+from manager.apps.rollout.data_results import with_way_back
+from manager.apps.rollout.data_stage import DataStage
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.results import result_of, stopped
@@ -55,6 +57,7 @@ class Driver:
         self._is_in_charge = is_in_charge
         self._ask_agent = ask_agent
         self._writer = RolloutWriter(operations, clock, rollout, is_in_charge)
+        self._data = DataStage(self._memory, clock, self._writer, rollout)
         self._shell: Shell | None = None
 
     async def run(self) -> None:
@@ -85,7 +88,7 @@ class Driver:
     def _pause(self) -> float | None:
         if self._memory.has_old_leader:  # the election that ends a stand-in changes no object
             return POLL_SECONDS
-        wake_at = self._shell.wake_at if self._shell else None
+        wake_at = self._shell.wake_at if self._shell else self._data.deadline
         return (wake_at - self._clock.now()).total_seconds() if wake_at else None
 
     async def advance(self) -> float:
@@ -93,6 +96,8 @@ class Driver:
         # a partitioned manager must not decide the outcome
         await self._operations.barrier.wait()
         self._writer.check_current()
+        if not await self._data.advance(lambda: self._load().rollout.steps.values()):
+            return REST_SECONDS
         shell = self._shell = self._shell or self._load()
         await shell.advance()
         if shell.states.is_done:
@@ -142,7 +147,10 @@ class Driver:
             stored = self._with_progress(stored)
             result = result_of(view, stored, self._writer.version())
             result = replace(result, enabled_ingress=shell.states.timers.enabled_ingress)
-            return check.applied_to(stored, result) if check else replace(stored, result=result)
+            stored = (
+                check.applied_to(stored, result) if check else replace(stored, result=result)
+            )
+            return with_way_back(view, stored, self._clock.now())
 
         unanswered = frozenset(check.unanswered if check else ())
         state = VersionState.FAILED if has_failed or unanswered else VersionState.DEPLOYED

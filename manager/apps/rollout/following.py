@@ -11,6 +11,7 @@ from manager.apps.plan.steps import Action
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.check_events import send_check
+from manager.apps.rollout.data_results import data_lines
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.results import stopped
@@ -192,7 +193,7 @@ class Follower:
             return stopped(self._app, f"another request has taken over without {left}")
         self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
-        await lines.show(list(self._lines(rollout)))
+        await lines.show([*data_lines(self._memory, rollout), *self._lines(rollout)])
         news: list[Progress | str] = [*rollout.notices]
         if (check := self._check) is not None:
             news += (*check.ingress, *self._waiting_lines(check))

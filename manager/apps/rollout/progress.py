@@ -17,13 +17,13 @@ class ProgressLines:
 
     def __init__(self, send: Send) -> None:
         self._send = send
-        self._shown: dict[str, Progress] = {}
+        self._shown: dict[tuple[str, str], Progress] = {}
         self._sent_at = monotonic()
 
     async def show(self, lines: Iterable[Progress]) -> None:
         for line in lines:
-            if self._shown.get(line.name) != line:
-                self._shown[line.name], self._sent_at = line, monotonic()
+            if self._shown.get((line.kind, line.name)) != line:
+                self._shown[line.kind, line.name], self._sent_at = line, monotonic()
                 await self._send(DeployEvent(progress=line))
         if monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
             self._sent_at = monotonic()

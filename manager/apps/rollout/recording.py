@@ -14,12 +14,14 @@ from manager.apps.rollout.logins import Logins, open_logins, seal_logins
 from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
+from manager.data_locks import awaited_work, broken_swap
 from manager.ingress.traefik_service import proxy_service
-from manager.store.keyed_changes import insert, put
-from manager.view import is_stopped
+from manager.store.keyed_changes import delete, insert, put
+from manager.view import View, is_stopped
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Update
+from shoal.model.data_work import DataWork
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 
@@ -81,21 +83,35 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
     )
 
 
-def recording(operations: Operations, wanted: AppRollout, *, is_new_version: bool) -> Change:
-    """Return the change that starts a rollout, or lets the running one stand in for it."""
-    stored = operations.memory.keyed(AppRollout, wanted.app)
-    if stored is None:
-        return insert(wanted)
+def recording(
+    operations: Operations, wanted: AppRollout, work: DataWork | None, *, is_new_version: bool
+) -> tuple[Change, ...]:
+    """Return the changes that start a rollout, or let the running one stand in for it."""
+    view = operations.memory
+    if (stored := view.keyed(AppRollout, wanted.app)) is None:
+        return insert(wanted), *_awaiting(view, wanted, work)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
-    if is_new_version or not _includes(operations, stored, wanted):
+    awaited = awaited_work(view, wanted.app)
+    has_other_work = (work and work.job) or (awaited and awaited.rule != (work and work.rule))
+    if is_new_version or has_other_work or not _includes(operations, stored, wanted):
         earlier = (stored.app_version, stored.result) if stored.result else None
-        return put(operations.memory, replace(wanted, requests=requests, earlier=earlier))
+        wanted = replace(wanted, requests=requests, earlier=earlier)
+        return put(view, wanted), *_awaiting(view, wanted, work)
     email = stored.ingress_email
     if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
         email = wanted.ingress_email
-    return Update(
-        replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
-    )
+    joined = replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
+    return (Update(joined),)
+
+
+def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[Change, ...]:
+    if work is None:
+        return delete(view, DataWork, rollout.app)
+    if (broken := broken_swap(view, rollout.app)) is not None:
+        work = replace(
+            work, has_begun_swapping=True, stopped=broken.stopped, backup=broken.backup
+        )
+    return (put(view, replace(work, rollout=rollout.uid, created_at=rollout.created_at)),)
 
 
 def _includes(operations: Operations, stored: AppRollout, wanted: AppRollout) -> bool:

@@ -179,7 +179,8 @@ class ServiceDecider:
         uid, service = self._stored and self._stored.uid, self.service
         entries = entries_of(self._view, service) if uid and service else ()
         return self._has_done(Effect.APPLY) or any(
-            entry.rollout == uid and entry.by is Writer.ROLLOUT for entry in entries
+            entry.rollout == uid and entry.by is Writer.ROLLOUT and not entry.has_new_data
+            for entry in entries
         )
 
     def _begin_watch(self) -> None:

@@ -17,7 +17,8 @@ from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ServiceID
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
 
 
 def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
@@ -35,6 +36,12 @@ def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
             " data: end that `shoal run` first"
         )
     return _written(service, now), *delete(view, ServiceStop, service.id)
+
+
+def has_stopped(view: View, task: Task) -> bool:
+    """Whether a stop need not wait for a task: it has ended, or no node can confirm that."""
+    has_no_node = task.status.state < TaskState.ASSIGNED or unreachable(view, task)
+    return task.ended or (has_no_node and not task.wanted)
 
 
 def server_run(view: View, service: Service) -> str:

@@ -142,6 +142,21 @@ class ServiceWriter:
         if self._starts:
             self._stopped.discard(step.spec.name)
 
+    async def bind_to_data(self, step: ServiceStep) -> None:
+        """Write the spec that fits the new data. It stays stopped, without a previous spec."""
+
+        def decide() -> Group:
+            view, now = self._memory, self._clock.now()
+            if (present := view.service_named(step.spec.name)) is None:
+                return Group(())
+            changed = service_change(view, self._refreshed(step), now, self._operations.ids)
+            bound = replace(changed or present, previous_spec=None, previous_spec_version=0)
+            changes = (*stopping(view, bound, now), *self._entering(present, bound, now))
+            return Group(changes, f"deploy of {self._app}")
+
+        await self.commit(decide)
+        self._stopped.add(step.spec.name)
+
     def _present(self, step: ServiceStep) -> Service | None:
         """Return the step's service. Only one that the step creates may be missing."""
         present = self._memory.service_named(step.spec.name)

@@ -16,6 +16,7 @@ from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
+from manager.data_locks import awaited_work
 from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.store.draft import Draft
 from manager.store.keyed_changes import delete, put
@@ -72,7 +73,9 @@ class RolloutWriter(ServiceWriter):
             raise Conflict(reason)
         if self.stored() is None:
             raise Conflict("another request has taken over")
-        if reason := lost_rights(self._memory, self._rollout):
+        if (work := awaited_work(self._memory, self._app)) is not None and work.job:
+            self._stopped.update(work.stopped)  # `DataStage` ends it at a safe point
+        elif reason := lost_rights(self._memory, self._rollout):
             raise Conflict(reason)
         super().check_current()
 

@@ -1,22 +1,25 @@
 """Builds the API's view of an app's versions. Pure."""
 
 from collections.abc import Iterable
+from datetime import datetime
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import existing_history
+from manager.apps.records.version_backups import kept_backups
 from manager.apps.records.version_notes import note_of
 from manager.apps.records.versions import running_rollout
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.view import View
-from shoal.model.api.apps import HistoryEntry
+from shoal.model.api.apps import HistoryBackup, HistoryEntry
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.defaults import image_of
+from shoal.model.objects import EPOCH
 from shoal.model.shoal_labels import flag_domains
 
 
-def history(view: View, app: str) -> list[HistoryEntry]:
-    """Return the versions, oldest first."""
+def history(view: View, app: str, now: datetime = EPOCH) -> list[HistoryEntry]:
+    """Return the versions, oldest first, with the backups that have not expired by `now`."""
     found, rollout = existing_history(view, app), running_rollout(view, app)
     held = rollout.app_version if rollout and rollout.is_held else None
     current, releases = found.current_number, list(map(found.release, found.versions))
@@ -49,6 +52,13 @@ def history(view: View, app: str) -> list[HistoryEntry]:
                 commit=note.commit if note else None,
                 release=found.versions[releases.index(found.release(version))].number,
                 behind=behind,
+                backups=tuple(
+                    HistoryBackup(
+                        id=b.id, before=b.before, taken_at=b.taken_at, kept_until=b.kept_until
+                    )
+                    for b in kept_backups(view, app, now)
+                    if b.of == version.number
+                ),
             )
         )
     return entries

@@ -9,13 +9,15 @@ import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
+from functools import partial
 from itertools import chain
 
 from msgspec.structs import replace
 
 from manager.backup.storage.repositories import Repositories
+from manager.backup.volume_restore.app_swap import AppSwap
 from manager.backup.volume_restore.cautions import cautions
-from manager.backup.volume_restore.failures import awaiting, ending
+from manager.backup.volume_restore.failures import awaiting, cancelling, ending
 from manager.backup.volume_restore.holds import RestoreHolds
 from manager.backup.volume_restore.replication import asks_for_copies, is_labelled, replicate
 from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
@@ -26,6 +28,7 @@ from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.restore_targets import targets_of
+from manager.backup.volumes.rollout_backups import kept_snapshot
 from manager.backup.volumes.status import knowing_of, record_of
 from manager.backup.volumes.volume_users import services_using
 from manager.control.wait_until import wait_until
@@ -37,6 +40,7 @@ from manager.view import is_stopped, primary_of
 from manager.volume_moves import places_of
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
+from shoal.model.data_work import ROLLBACK_RUN, KeptSnapshot
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
@@ -65,6 +69,8 @@ class RestoreJob:
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
         self._empty: list[RestoredVolume] = []
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
+        is_of_rollback = restore.run.startswith(ROLLBACK_RUN)
+        self._swap = AppSwap(tools, restore.app, restore.run) if is_of_rollback else None
 
     async def run(self) -> None:
         error = ""
@@ -81,15 +87,25 @@ class RestoreJob:
             await self._warn(cautions(self._view, self._restore.volumes))
             await self._wait_for_services()
         except Exception as failure:  # noqa: BLE001 - stored for the user
-            error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
-        view, now = self._view, self._tools.clock.now()
+            error = failure_text(failure).rstrip(".")
+            error += "" if self._swap else f". {aftermath(self._restore)}"
+        now = self._tools.clock.now()
         await self._write(
-            lambda: chain(self._all_holds.releasing(), ending(view, self._restore, error, now)),
+            lambda: chain(self._all_holds.releasing(), self._ending(error)),
             state=RestoreState.FAILED if error else RestoreState.DONE,
             error=error,
             updated_at=now,
             sealed=b"",
         )
+
+    def _ending(self, error: str) -> Iterator[Change]:
+        """A rollback reports its own failure: a plain restore would not be the way to retry."""
+        if self._swap is not None:
+            yield from self._swap.ending(error if self._restore.pending else "")
+        if self._swap is not None and self._restore.pending:
+            yield from cancelling(self._view, self._restore)
+        else:
+            yield from ending(self._view, self._restore, error, self._tools.clock.now())
 
     async def _write(
         self, others: Callable[[], Iterator[Change]] = lambda: iter(()), /, **fields: object
@@ -107,13 +123,18 @@ class RestoreJob:
 
     async def _step(self, text: str, **fields: object) -> None:
         """Record a step. A long restore leaves out those that only show its progress."""
+        if self._swap is not None:
+            await self._swap.show(text)
         steps = self._restore.steps
         is_kept = len(steps) < _MAX_STEPS or bool(fields)
         await self._write(steps=(*steps, text) if is_kept else steps, **fields)
 
     async def _warn(self, warnings: Iterable[str]) -> None:
         """Record warnings, however many steps there are."""
-        if new := [Why.WARNING(detail=warning).text for warning in warnings]:
+        if texts := list(warnings):
+            if self._swap is not None:
+                await self._swap.warn(texts)
+            new = [Why.WARNING(detail=text).text for text in texts]
             await self._write(steps=(*self._restore.steps, *new))
 
     def _source(self) -> BackupSource | None:
@@ -173,12 +194,19 @@ class RestoreJob:
         async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
             staged = [await self._stage(stack, source, volume) for volume in volumes]
             await self._check_still_wanted(volumes)
+            if self._swap is not None:
+                await self._swap.stop_services()
             if names := self._services(volumes):
                 await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
             await holds.acquire()
             await holds.wait_until_stopped()
-            await self._save_present_data(volumes)
+            replaced = await self._save_present_data(volumes)
             await self._check_still_wanted(volumes)
+            if self._swap is not None:
+                holds.check()
+                await tools.commit.write_decided(
+                    "restore", partial(self._swap.beginning, replaced)
+                )
             await self._step("Replacing the volumes' data", has_begun_swapping=True)
             origins = {}
             for volume, ready in zip(volumes, staged, strict=True):
@@ -250,8 +278,10 @@ class RestoreJob:
         if asks_for_copies(self._view, volume, labels):
             use = await self._tools.node_volumes.use(*_place(volume))
             self._to_replicate |= {} if use.has_files else {volume: labels}
+        jobs = self._tools.node_jobs
+        jobs = jobs.after_rollout(self._restore.app) if self._swap else jobs
         staged = await stack.enter_async_context(
-            self._tools.node_jobs.stage_restore(
+            jobs.stage_restore(
                 volume.node_id,
                 volume.volume,
                 repository,
@@ -294,7 +324,7 @@ class RestoreJob:
             hostname=volume.hostname,
         )
 
-    async def _save_present_data(self, volumes: Sequence[RestoredVolume]) -> None:
+    async def _save_present_data(self, volumes: Sequence[RestoredVolume]) -> list[KeptSnapshot]:
         tools, run = self._tools, run_id(self._tools.clock.now(), BEFORE_RESTORE)
         restore = self._restore
         if (
@@ -306,7 +336,8 @@ class RestoreJob:
         volumes = () if restore.skip_backup else volumes
         filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
         if not filled:
-            return
+            return []
+        saved, began_at = [], tools.clock.now()
         own = None if tools.storages.scheduled() is not None else self._source()
         try:
             async with tools.storages.open(own) as repositories:
@@ -316,16 +347,18 @@ class RestoreJob:
                         self._target(volume), tools.cluster_id, run, BEFORE_RESTORE
                     )
                     repository = await repositories.open_or_create(volume.name)
-                    await tools.node_jobs.back_up(
+                    done = await tools.node_jobs.back_up(
                         volume.node_id, volume.volume, repository, tags, as_files=True
                     )
+                    saved.append(kept_snapshot(self._target(volume), done, run, began_at))
         except ClusterError as error:
+            skip = "" if self._swap else " (--no-backup skips that, and loses the data)"
             raise FailedPrecondition(
-                f"the present data could not be backed up (--no-backup skips that, and loses"
-                f" the data): {error}"
+                f"the present data could not be backed up{skip}: {error}"
             ) from error
         if not (self._restore.undo and self._restore.has_begun_swapping):  # else it is older
             await self._write(undo=run)
+        return saved
 
     def _recording(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
         now = self._tools.clock.now()

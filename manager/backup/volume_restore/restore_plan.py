@@ -195,7 +195,7 @@ def describe(
 ) -> RestorePlan:
     volumes = restoration.volumes
     services = sorted({s.spec.name for v in volumes for s in services_using(view, v.volume)})
-    effects = [_effect(view, volume, now) for volume in volumes]
+    effects = [effect_on(view, volume, now) for volume in volumes]
     if any(_exists(view, volume) for volume in volumes):
         effects.append(
             "the present data is not backed up, and is lost for good"
@@ -235,7 +235,7 @@ def _exists(view: View, volume: RestoredVolume) -> bool:
     return is_in_use or not report_of(view, volume.node_id).lacks(volume.volume)
 
 
-def _effect(view: View, volume: RestoredVolume, now: datetime) -> str:
+def effect_on(view: View, volume: RestoredVolume, now: datetime) -> str:
     taken_at = volume.taken_at
     other = "" if volume.repository == volume.name else f" of {volume.repository}"
     backup = f"the backup{other} of {utc_text(taken_at)} ({ago(taken_at, now)})"

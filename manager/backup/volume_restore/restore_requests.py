@@ -9,6 +9,7 @@ from manager.backup.volume_restore.failures import cancelling, requesting
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.control.operations import Operations
+from manager.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.store.keyed_changes import put
 from manager.view import View
 from manager.volume_moves import new_hold
@@ -21,15 +22,38 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete, Group, Update
+from shoal.model.data_work import Stage
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore
+from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
 def check_idle(view: View, app: str) -> None:
+    check_no_swap(view, app)
     if (restore := view.keyed(AppRestore, app)) is not None:
         restore.check_ended()
+
+
+def new_restore(
+    view: View, app: str, run: str, volumes: tuple[RestoredVolume, ...], now: datetime
+) -> AppRestore:
+    """Return the caller's restore, unless another command is copying the volumes."""
+    check_idle(view, app)
+    restore = AppRestore(
+        id=AppRestore.id_for(app),
+        created_at=now,
+        updated_at=now,
+        app=app,
+        from_app=app,
+        run=run,
+        state=RestoreState.RUNNING,
+        volumes=volumes,
+        by_deployer=caller_is_limited(),
+    )
+    for name, (hold, _) in holds_of(restore, volumes).items():
+        new_hold(view, hold, name, now)
+    return restore
 
 
 def start_restore(
@@ -40,21 +64,10 @@ def start_restore(
     now: datetime,
 ) -> tuple[Group, RestoreStatus]:
     view, identity = operations.memory, AppRestore.id_for(app)
-    check_idle(view, app)
-    restore = AppRestore(
-        id=identity,
-        created_at=now,
-        updated_at=now,
-        app=app,
-        from_app=request.from_app or app,
-        run=operations.ids.new(),
-        state=RestoreState.RUNNING,
-        volumes=restoration.volumes,
-        skip_backup=request.skip_backup,
-        by_deployer=caller_is_limited(),
+    restore = new_restore(view, app, operations.ids.new(), restoration.volumes, now)
+    restore = replace(
+        restore, from_app=request.from_app or app, skip_backup=request.skip_backup
     )
-    for name, (hold, _) in holds_of(restore, restore.volumes).items():
-        new_hold(view, hold, name, now)  # refuses volumes that another command is copying
     if (source := request.source) is not None:
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
@@ -63,8 +76,23 @@ def start_restore(
 
 
 def cancel_restore(view: View, app: str, now: datetime) -> Group:
-    if (restore := view.keyed(AppRestore, app)) is None or restore.has_ended:
-        return _dismiss_failure(view, app)
+    """End a restore, or a rollout's job on data. Or accept what a failed one has left."""
+    restore, work = view.keyed(AppRestore, app), awaited_work(view, app)
+    running = _cancel(view, restore, now) if restore and not restore.has_ended else None
+    if work is not None and work.job:
+        if work.has_begun_swapping:
+            check_no_swap(view, app)
+        failed = replace(work, stage=Stage.FAILED, error=Why.RESTORE_CANCELLED().text)
+        return Group(
+            (Update(failed), *(running.changes if running else ())), "restore cancelled"
+        )
+    if running is None and (broken := broken_swap(view, app)) is not None:
+        return Group((Delete(broken),), "the present data is kept")
+    return running or _dismiss_failure(view, app)
+
+
+def _cancel(view: View, restore: AppRestore, now: datetime) -> Group:
+    app = restore.app
     if restore.has_begun_swapping:
         raise Conflict(f"the restore of app {app} has begun to replace data: let it finish")
     ended = replace(

@@ -1,12 +1,12 @@
 """Checks that a caller who is not an admin may replace the data of volumes."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.volume_users import services_using
 from manager.control.store_writer import WriteChecks
 from manager.view import View
-from shoal.common.engine_http.callers import caller_sees
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.model.access.privileges import refuse
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import PermissionDenied
@@ -23,6 +23,15 @@ def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
     for spec in filter(None, earlier):
         if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
             yield spec
+
+
+async def check_caller(
+    view: View, volumes: Sequence[RestoredVolume], nodes: NodeVolumes, checks: WriteChecks
+) -> None:
+    if caller_apps():
+        await check_own(view, volumes, nodes)
+    if caller_is_limited():
+        await check_unprivileged(view, volumes, checks)
 
 
 async def check_unprivileged(

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from functools import partial
 
 import structlog
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.restore_test_state import failed_test
+from manager.backup.volumes.rollout_backups import AwaitedBackup
 from manager.backup.volumes.status import (
     Schedule,
     followed_backup,
@@ -82,6 +84,7 @@ class BackupJob:
         self._marking = marking
         self._is_being_tested = is_being_tested
         self._now = tools.clock.now
+        self._awaited = AwaitedBackup(tools.memory, volume, self._record)
 
     @property
     def _record(self) -> VolumeBackupRecord:
@@ -119,7 +122,10 @@ class BackupJob:
                 await self._store(warning=f"old backups were not deleted: {text}")
             else:
                 is_paused, failures = isinstance(error, _Paused), begun.failures + 1
-                await self._end(begun, error=text, failures=failures, is_paused=is_paused)
+                failing = partial(self._awaited.failing, text)
+                await self._end(
+                    begun, failing, error=text, failures=failures, is_paused=is_paused
+                )
         await self._store(started_at=None)
 
     async def _end(
@@ -204,10 +210,15 @@ class BackupJob:
             size=done.size,
             added=done.added,
         )
+        saving = partial(self._awaited.saving, done, run.run, began_at, last.storage)
         unverified = {"verified_at": None, "damage": "", "unverified_since": None}
         await self._end(
             begun,
-            lambda: [*self._doubting(began_at, done.doubts), *self._leading(run, last)],
+            lambda: [
+                *self._doubting(began_at, done.doubts),
+                *self._leading(run, last),
+                *(saving() if run.is_requested else ()),  # retention keeps no other
+            ],
             last=last,
             origin=origin,
             error="",

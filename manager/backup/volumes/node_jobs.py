@@ -11,12 +11,13 @@ from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from manager.agents.job_streams import job_events
 from manager.backup.storage.repository import Repository
+from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
 from manager.control.credentials import registry_auth_of
 from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.encryption import Sealer
-from manager.view import View
+from manager.store.tables import Tables
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client
@@ -68,10 +69,14 @@ class StagedRestore:
 class NodeJobs:
     """Runs jobs on nodes. Every failure is a `ClusterError` with a message for the user."""
 
-    def __init__(self, view: View, agents: AgentConnector, sealer: Sealer) -> None:
+    def __init__(self, view: Tables, agents: AgentConnector, sealer: Sealer) -> None:
         self._view = view
         self._agents = agents
         self._sealer = sealer
+
+    def after_rollout(self, app: str) -> "NodeJobs":
+        """Return jobs that load dumps with the specs that the app's rollout will write."""
+        return NodeJobs(coming_view(self._view, self._sealer, app), self._agents, self._sealer)
 
     async def back_up(
         self,

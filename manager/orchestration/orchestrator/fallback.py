@@ -61,7 +61,7 @@ def is_on_trial(view: View, service: Service) -> bool:
 def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:
     """Return the last spec that worked, unless it is the present one or is not known."""
     spec, previous = service.spec, service.previous_spec
-    if previous is None:
+    if previous is None or _worked_on_other_data(view, service):
         return None
     working = working_spec(view, service, entries_of(view, service))
     if working is None or mode_of(working) is not mode_of(spec):
@@ -74,3 +74,11 @@ def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:
         if task.wanted and is_same_spec(task.service_spec, working):  # so that it keeps running
             working = replace(working, task_template=task.service_spec.task_template)
     return with_scale_of(working, spec if is_same_spec(spec, previous) else previous)
+
+
+def _worked_on_other_data(view: View, service: Service) -> bool:
+    """Whether the service's data was replaced since a spec last worked."""
+    for entry in reversed(entries_of(view, service)):
+        if entry.outcome is Outcome.WORKED or entry.has_new_data:
+            return entry.outcome is not Outcome.WORKED
+    return False

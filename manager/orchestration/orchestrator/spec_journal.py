@@ -9,6 +9,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.data_locks import awaited_work
 from manager.orchestration.orchestrator.journal_adoption import guessed_entries, ledger_working
 from manager.orchestration.orchestrator.spec_outcomes import shown_outcome
 from manager.store.codec import encode
@@ -103,6 +104,7 @@ def journaled(
         app_version=rollout.app_version if rollout else last + 1,
         rollout=rollout.uid if rollout else "",
         is_from_file=is_from_file,
+        has_new_data=bool(rollout and awaited_work(view, app)),
     )
     if before is None or journal_app(before) != app:
         return _storing(view, after, (entry,))

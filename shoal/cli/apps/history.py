@@ -13,7 +13,7 @@ from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.apps.records import Commit
 from shoal.model.formats.numbers import parse_integer
-from shoal.model.formats.wording import ago
+from shoal.model.formats.wording import ago, utc_text
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -53,6 +53,13 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
             for entry in entries
         ),
     )
+    if backups := [
+        (str(entry.version), backup.id, f"version {backup.before}", utc_text(backup.kept_until))
+        for entry in entries
+        for backup in entry.backups
+    ]:
+        print(f"\nData for `shoal rollback {app} VERSION --with-data`:")
+        print_table(("VERSION", "BACKUP", "TAKEN BEFORE", "KEPT UNTIL"), backups)
     for running in [entry for entry in entries if entry.current] or entries[-1:]:
         if running.state not in ("unfinished", "held"):
             print_lag(app, running.behind)

@@ -3,6 +3,8 @@
 import argparse
 import re
 
+from msgspec.structs import asdict, replace
+
 from shoal.cli.apps.app_selection import (
     add_app_argument,
     add_optional_app,
@@ -17,10 +19,18 @@ from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import named_app
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.confirmation import confirm_plan
 from shoal.cli.subcommands import set_action
-from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict
-from shoal.model.api.shoal_routes import APP_HISTORY
+from shoal.model.api.apps import (
+    DataRollbackPlan,
+    DataRollbackRequest,
+    HistoryEntry,
+    RollbackRequest,
+    Verdict,
+)
+from shoal.model.api.shoal_routes import APP_DATA_ROLLBACK, APP_DATA_ROLLBACK_PLAN, APP_HISTORY
+from shoal.model.errors import FailedPrecondition
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,6 +43,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="VERSION",
         help="a version from `shoal history` (default: the last working one that differs)",
     )
+    parser.add_argument(
+        "--with-data",
+        action="store_true",
+        help="also restore the volumes from before the update; later writes are given up",
+    )
+    parser.add_argument(
+        "--backup",
+        default="",
+        metavar="ID",
+        help="with --with-data: another of the version's backups in `shoal history`",
+    )
     add_rollout_arguments(parser)
     add_app_argument(parser)
     set_action(parser, _main)
@@ -40,6 +61,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
+    if arguments.backup and not arguments.with_data:
+        say("shoal rollback: error: --backup needs --with-data")
+        return 2
     if await _is_version(client, arguments):
         arguments.app, arguments.version = None, version_number(arguments.app)
     app = await named_app(client, arguments, arguments.app)
@@ -66,5 +90,29 @@ async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> V
     request = RollbackRequest(
         version=arguments.version, timeout=arguments.timeout, credentials=logins
     )
+    if arguments.with_data:
+        wanted = DataRollbackRequest(**asdict(request), backup=arguments.backup)
+        request = await _confirmed(rollout, wanted, yes=arguments.yes)
     with open_display(f"Rolling back {rollout.app}", arguments.progress) as display:
+        if arguments.with_data:
+            return await rollout.follow(APP_DATA_ROLLBACK, request, display)
         return await rollout.run(request, display)
+
+
+async def _confirmed(
+    rollout: RolloutClient, request: DataRollbackRequest, *, yes: bool
+) -> DataRollbackRequest:
+    """Show what happens to the data, and return the request for exactly that."""
+    client, path = rollout.client, APP_DATA_ROLLBACK_PLAN.path(app=rollout.app)
+    try:
+        plan = await client.call("POST", path, DataRollbackPlan, body=request)
+    except UnknownRoute as error:
+        raise FailedPrecondition(
+            f"--with-data needs Shoal 0.5: upgrade {client.url}"
+        ) from error
+    lines = [
+        f"Rollback of {rollout.app} with its data:",
+        *(f"- {text}" for text in plan.effects),
+    ]
+    await confirm_plan(lines, f"Roll back {rollout.app}?", is_confirmed=yes)
+    return replace(request, version=plan.version, backup=plan.backup)

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.confirmation import confirm_plan
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
@@ -24,12 +24,9 @@ async def is_confirmed(
 ) -> bool:
     """Show the plan. Return False for a dry run, and raise unless the user agrees."""
     lines = [f"Restore of {app}{_up_to(at)}:", *(f"- {text}" for text in effects)]
-    if arguments.yes or arguments.dry_run or not has_terminal():
-        print(*map(printable, lines), sep="\n", flush=True)
-        if not (arguments.yes or arguments.dry_run):
-            raise FailedPrecondition("there is no terminal for a prompt: confirm with --yes")
-    else:
-        await confirm(lines, f"Restore {app}?")
+    await confirm_plan(
+        lines, f"Restore {app}?", is_confirmed=arguments.yes or arguments.dry_run
+    )
     return not arguments.dry_run
 
 

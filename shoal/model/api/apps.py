@@ -9,6 +9,8 @@
     POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/deploy/fail notes a deploy that failed on the client's side
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/rollback/data/plan DataRollbackRequest -> DataRollbackPlan
+    POST /shoal/v1/apps/APP/rollback/data      DataRollbackRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
     DELETE /shoal/v1/apps/APP           AppRemoval; `?volumes=1` on both deletes its volumes too
@@ -113,6 +115,20 @@ class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
     confirmed: tuple[str, ...] | None = None
     request_id: str = ""
+
+
+class DataRollbackRequest(RollbackRequest, frozen=True, kw_only=True):
+    """Roll back with the version's data. `backup` is the ID of one of its backups, or empty."""
+
+    backup: str = ""
+
+
+class DataRollbackPlan(SwarmJSON, frozen=True, kw_only=True):
+    """What a `DataRollbackRequest` selects, and sentences about what it would do."""
+
+    version: int
+    backup: str = ""
+    effects: tuple[str, ...] = ()
 
 
 class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
@@ -327,6 +343,15 @@ class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
     is_stored: bool = False
 
 
+class HistoryBackup(SwarmJSON, frozen=True, kw_only=True):
+    """A backup of a version's data, taken just before the rollout of version `before`."""
+
+    id: str
+    before: int
+    taken_at: datetime
+    kept_until: datetime
+
+
 class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     """A version of an app.
 
@@ -341,6 +366,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         flag_hosts: by service, the domains that `shoal deploy --domain` has set.
         person: who made it: a user or token, or `USER@NODE` at the socket. May be unknown.
         commit: of the deploy, or of the version whose images it keeps or restores.
+        backups: those to which `shoal rollback --with-data` can return, oldest first.
     """
 
     version: int
@@ -355,4 +381,5 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     person: str = ""
     commit: Commit | None = None
     release: int = 0
+    backups: tuple[HistoryBackup, ...] = ()
     behind: tuple[str, ...] = ()

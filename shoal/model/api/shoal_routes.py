@@ -337,6 +337,12 @@ APP_RESTORE_STATUS = Route(
 APP_RESTORE_CANCEL = Route(
     "DELETE", "/shoal/v1/apps/{app}/restore", DEPLOYER, feature="backups"
 )
+APP_DATA_ROLLBACK_PLAN = Route(
+    "POST", "/shoal/v1/apps/{app}/rollback/data/plan", DEPLOYER, stream=True, feature="recovery"
+)
+APP_DATA_ROLLBACK = Route(
+    "POST", "/shoal/v1/apps/{app}/rollback/data", DEPLOYER, stream=True, feature="recovery"
+)
 APP_START_EMPTY = Route(
     "POST", "/shoal/v1/apps/{app}/restore/start-empty", DEPLOYER, feature="backups"
 )

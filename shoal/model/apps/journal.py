@@ -44,6 +44,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         app_version: the version that the write belongs to. That of a client is stored later.
         rollout: the `uid` of the rollout that wrote it.
         is_from_file: `docker stack deploy` built it, so it owes nothing to the spec before.
+        has_new_data: the data was replaced for it, so no earlier spec may return by itself.
         spec: only if neither the service nor that version has it, and if it is not too large.
     """
 
@@ -53,6 +54,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     app_version: int
     rollout: str = ""
     is_from_file: bool = False
+    has_new_data: bool = False
     outcome: Outcome = Outcome.TRYING
     spec: ServiceSpec | None = None
 

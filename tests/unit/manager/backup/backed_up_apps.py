@@ -186,8 +186,16 @@ class Disks:
         snapshot = Snapshot(id=identity, time=time, tags={**tags, **content.tags()})
         repository.saved[identity] = snapshot, data
         return SimpleNamespace(
-            content=content, size=len(data), added=1, warnings=self.doubts, doubts=self.doubts
+            snapshot=identity,
+            content=content,
+            size=len(data),
+            added=1,
+            warnings=self.doubts,
+            doubts=self.doubts,
         )
+
+    def after_rollout(self, _app):
+        return self
 
     async def test_restore(self, node, volume, repository, snapshot, writers):
         del node, writers

@@ -1,0 +1,80 @@
+"""Decides whether a plan's rollout first backs up or replaces the app's data."""
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.records.history import History
+from manager.apps.records.version_backups import present_data
+from manager.apps.render.target import Target
+from manager.control.store_writer import WriteChecks
+from manager.view import View, adopted_volumes, is_review_app
+from shoal.model.backup import SCHEDULED
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Update
+from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
+from shoal.model.defaults import image_of
+from shoal.model.errors import FailedPrecondition
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_backups import VolumeSchedule
+from shoal.model.volumes.data_mounts import data_mounts
+
+
+async def with_data_work(
+    view: View,
+    history: History,
+    target: Target,
+    plan: DeployPlan,
+    checks: WriteChecks,
+    ask: AskAgent,
+) -> DeployPlan:
+    """Add the work to a plan, or raise why the managers or the caller cannot do it."""
+    app, swap = history.app, target.intent.swap
+    rule = target.intent.backup if _needs_backup(view, target, plan) else BackupRule.NONE
+    if swap is None and rule is BackupRule.NONE:
+        return plan
+    try:
+        await require_new_managers(view, ask, Capability.DATA_WORK)
+    except FailedPrecondition as error:
+        if swap is not None or rule is not BackupRule.TRY:
+            raise
+        warning = f"the volumes of {app} are not backed up first: {error}"
+        return replace(plan, warnings=(*plan.warnings, warning))
+    work = DataWork(
+        id=DataWork.id_for(app),
+        app=app,
+        rollout="",
+        stage=Stage.SWAP if rule is BackupRule.NONE else Stage.BACKUP,
+        rule=rule,
+        backup=present_data(view, history, plan.version.number),
+    )
+    if swap is not None:
+        await checks.admit([Update(service) for service in view.services_of_app(app)])
+        work = replace(work, job=swap.job, bound=swap.bound, retry=swap.retry)
+    if rule is not BackupRule.NONE:
+        limit = f", for up to {DEPLOY_WAIT.seconds} s" if rule is BackupRule.TRY else ""
+        detail = f"the volumes of {app} are backed up first{limit}; --no-backup skips that"
+        plan = replace(plan, details=(*plan.details, detail))
+    return replace(plan, work=work)
+
+
+def _needs_backup(view: View, target: Target, plan: DeployPlan) -> bool:
+    """Any service counts as one with data if its app has some: it may migrate a database."""
+    app, schedule = target.app.name, view.keyed(VolumeSchedule, SCHEDULED)
+    is_scheduled = schedule is not None and (not schedule.apps or app in schedule.apps)
+    built = target.deploy.built if target.deploy else ()
+    changes = (step.spec_change for step in plan.services if step.spec.name not in built)
+    return (
+        (is_scheduled or target.intent.backup is BackupRule.REQUIRED)
+        and not is_review_app(view, app)
+        and any(old and new and _content(old) != _content(new) for old, new in changes)
+        and any(
+            data_mounts(s.spec) or adopted_volumes(view, s) for s in view.services_of_app(app)
+        )
+    )
+
+
+def _content(spec: ServiceSpec) -> str:
+    """Return the image's digest, or its name if it is not pinned."""
+    return image_of(spec).rpartition("@")[2]

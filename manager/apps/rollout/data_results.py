@@ -1,0 +1,76 @@
+"""Puts a rollout's work on data into progress lines, warnings and its result. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime
+from functools import partial
+
+from msgspec.structs import replace
+
+from manager.apps.records.history_store import read_history
+from manager.apps.records.version_backups import backups_of
+from manager.data_locks import way_out, work_of
+from manager.view import View
+from shoal.model.api.apps import Progress
+from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage, rollback_command
+from shoal.model.formats.wording import utc_text
+from shoal.model.requested_backups import KEPT_FOR
+from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StepState
+
+
+def data_lines(view: View, rollout: AppRollout) -> Iterator[Progress]:
+    if (work := work_of(view, rollout)) is None:
+        return
+    if work.rule is not BackupRule.NONE:
+        yield _backup_line(work)
+    line = partial(Progress, kind="data", name=f"of {work.app}")
+    if work.stage is Stage.SWAP:
+        yield line(state="Replacing", detail=work.detail)
+    elif work.job and work.stage is Stage.FAILED:
+        yield line(state="Error", done=True, failed=True)
+    elif work.job and work.stage is not Stage.BACKUP:
+        yield line(state="Replaced", done=True)
+
+
+def _backup_line(work: DataWork) -> Progress:
+    line = partial(Progress, kind="backup", name=f"of {work.app}")
+    if work.stage is Stage.BACKUP:
+        limit = f"waits up to {DEPLOY_WAIT.seconds} s" if work.rule is BackupRule.TRY else ""
+        return line(state="Saving", detail=limit)
+    if work.backup.snapshots:
+        detail = f"{work.backup.id}, kept for {KEPT_FOR.days} days"
+        return line(state="Saved", detail=detail, done=True)
+    has_failed = work.stage is Stage.FAILED and not work.job
+    return line(state="Error" if has_failed else "Skipped", done=True, failed=has_failed)
+
+
+def failed_by(work: DataWork, rollout: AppRollout) -> AppRollout:
+    """Return the rollout as it ends when its work on data has failed."""
+    skipped = StepState(phase=Phase.FAILED, state="Skipped")
+    summary = f"{work.app} was not changed: {work.error}"
+    if work.has_begun_swapping:
+        summary = f"{work.error.rstrip('.')}. {way_out(work)}"
+    return replace(
+        rollout,
+        services={name: replace(step, now=skipped) for name, step in rollout.services.items()},
+        result=RolloutResult(succeeded=False, summary=summary),
+    )
+
+
+def with_way_back(view: View, rollout: AppRollout, now: datetime) -> AppRollout:
+    """Add to a result the command that returns to the earlier data."""
+    work, result, app = work_of(view, rollout), rollout.result, rollout.app
+    if work is None or result is None:
+        return rollout
+    history, advice = read_history(view, app), ""
+    if work.backup.is_replaced and work.backup.snapshots:
+        command = rollback_command(app, work.backup.of, work.backup.id)
+        advice = f". To return to the replaced data, within {KEPT_FOR.days} days: {command}"
+    elif not (result.succeeded or rollout.is_rollback):
+        for good in history.worked()[-1:]:
+            for backup in backups_of(view, history, good, now)[:1]:
+                command, time = rollback_command(app, good.number), utc_text(backup.taken_at)
+                advice = (
+                    f". If the update has changed the data, `{command}` returns to the backup"
+                    f" of {time}, and gives up all later writes"
+                )
+    return replace(rollout, result=replace(result, summary=result.summary + advice))

@@ -1,0 +1,97 @@
+"""The first stage of a rollout: it waits until the app's data is backed up or replaced."""
+
+from collections.abc import Callable, Iterable
+from datetime import datetime
+from functools import partial
+
+from msgspec.structs import replace
+
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.caller_rights import lost_rights
+from manager.apps.rollout.data_results import failed_by
+from manager.apps.rollout.service_stops import starting
+from manager.apps.rollout.writer import RolloutWriter
+from manager.data_locks import awaited_work
+from manager.view import View, is_stopped
+from shoal.common.clock import Clock
+from shoal.model.apps.versions import VersionState
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.changes import Group, Update
+from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
+from shoal.model.rollouts import AppRollout
+
+
+class DataStage:
+    """Carries out the rollout's part of a `DataWork`. Each write is safe to repeat."""
+
+    def __init__(
+        self, view: View, clock: Clock, writer: RolloutWriter, rollout: AppRollout
+    ) -> None:
+        self._view = view
+        self._clock = clock
+        self._writer = writer
+        self._rollout = rollout
+
+    @property
+    def _work(self) -> DataWork | None:
+        return awaited_work(self._view, self._rollout.app)
+
+    @property
+    def deadline(self) -> datetime | None:
+        """When the rollout goes on without its backup."""
+        work = self._work
+        if work is None or (work.stage, work.rule) != (Stage.BACKUP, BackupRule.TRY):
+            return None
+        return work.created_at + DEPLOY_WAIT
+
+    async def advance(self, steps: Callable[[], Iterable[ServiceStep]]) -> bool:
+        """Go on as far as possible. Return whether the rollout may write its services."""
+        if self._giving_up().changes:
+            await self._writer.commit(self._giving_up)
+        if (work := self._work) is None:
+            return True
+        if work.stage is Stage.FAILED:
+            await self._start(() if work.has_begun_swapping else work.stopped)
+            await self._writer.finish(VersionState.FAILED, lambda _, s: failed_by(work, s))
+        if work.stage is not Stage.READY:
+            return False
+        for step in (step for step in steps() if step.spec.name in work.bound):
+            if step.before and step.action in (Action.REMOVE, Action.RECREATE):
+                await self._writer.remove(step.before)
+            else:
+                await self._writer.bind_to_data(step)
+        await self._start(name for name in work.stopped if name not in self._rollout.services)
+        await self._writer.commit(self._passing)
+        return True
+
+    def _giving_up(self) -> Group:
+        work, deadline = self._work, self.deadline
+        if work is None or work.stage not in (Stage.BACKUP, Stage.SWAP):
+            return Group(())
+        if not work.has_begun_swapping and (reason := lost_rights(self._view, self._rollout)):
+            return Group((Update(replace(work, stage=Stage.FAILED, error=reason)),))
+        if deadline is None or self._clock.now() < deadline:
+            return Group(())
+        return Group((Update(work.after_backup(f"it took more than {DEPLOY_WAIT.seconds} s")),))
+
+    async def _start(self, names: Iterable[str]) -> None:
+        def decide(name: str) -> Group:
+            service = self._view.service_named(name)
+            if service is None or not is_stopped(self._view, service):
+                return Group(())
+            return Group(starting(self._view, service, self._clock.now()), "started")
+
+        for name in names:
+            await self._writer.commit(partial(decide, name))
+
+    def _passing(self) -> Group:
+        work, stored = self._work, self._writer.stored()
+        if work is None or stored is None:
+            return Group(())
+        stored = replace(
+            stored,
+            stopped=tuple(sorted({*stored.stopped, *work.stopped})),
+            notices=(*stored.notices, *warning_notices(work.warnings)),
+        )
+        passed = replace(work, stage=Stage.PASSED)
+        return Group((Update(stored), Update(passed)), f"deploy of {work.app}")

@@ -1,0 +1,149 @@
+"""Plans the restore of a `shoal rollback --with-data`, and says what it would do. Pure."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.apps.records.history import History
+from manager.apps.records.version_backups import backups_of, kept_backups
+from manager.backup.storage_names import storage_name
+from manager.backup.volume_restore.cautions import cautions
+from manager.backup.volume_restore.restore_plan import effect_on, plan_restore
+from manager.backup.volumes.catalog import Saved
+from manager.backup.volumes.coverage import volumes_of_app
+from manager.backup.volumes.volume_users import services_using
+from manager.orchestration.orchestrator.slots import unreachable
+from manager.view import View
+from shoal.model.api.volume_backups import RestoreRequest, app_command
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.data_work import KeptSnapshot, VersionBackup
+from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.requested_backups import KEPT_FOR
+from shoal.model.volume_backups import RestoredVolume
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import may_be_same
+
+_NAMED = 10
+
+
+class DataRollback(Struct, frozen=True):
+    """The ID of the chosen backup, the volumes that it replaces, and sentences for the user."""
+
+    backup: str
+    volumes: tuple[RestoredVolume, ...]
+    effects: tuple[str, ...]
+
+
+def plan_data_rollback(
+    view: View, history: History, version: AppVersion, wanted: str, now: datetime
+) -> DataRollback:
+    """Plan the return to a version's data: to the backup `wanted`, or to the default one."""
+    app, backups = history.app, backups_of(view, history, version, now)
+    if (backup := next((b for b in backups if wanted in ("", b.id)), None)) is None:
+        raise _no_backup(view, history, version, wanted, now)
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    if schedule is None or storage_name(schedule.spec.destination) != backup.storage:
+        raise FailedPrecondition(
+            f"backup {backup.id} is not at the destination of the backup schedule: an admin"
+            " must schedule backups to the earlier destination again"
+        )
+    planned = plan_restore(view, app, RestoreRequest(), list(map(_saved, backup.snapshots)))
+    volumes = planned.volumes
+    effects = (
+        (
+            f"app {app} returns to version {version.number}, with its data from before version"
+            f" {backup.before}"
+        ),
+        *(effect_on(view, volume, now) for volume in volumes),
+        *planned.omissions,
+        *_unrestored(view, version, volumes),
+        *cautions(view, volumes),
+        *_doubts(backup, backups),
+        *_other_writers(view, app, volumes),
+        "all services of the app stop meanwhile, and its one-off tasks end",
+        "the present data is backed up first, so that you can return to it",
+    )
+    return DataRollback(backup.id, volumes, tuple(f"{t[0].upper()}{t[1:]}." for t in effects))
+
+
+def _saved(kept: KeptSnapshot) -> Saved:
+    """Without a mount point, a snapshot goes only into the volume that it came from."""
+    return Saved(
+        repository=kept.name,
+        snapshot=kept.snapshot,
+        taken_at=kept.taken_at,
+        run=kept.run,
+        reason="",
+        copy=kept.copy,
+        mount="",
+        node=f"copy {kept.copy}",
+        cluster="",
+        method=kept.method,
+        size=kept.size,
+        is_anonymous=False,
+    )
+
+
+def _no_backup(
+    view: View, history: History, version: AppVersion, wanted: str, now: datetime
+) -> NotFound:
+    app, which = history.app, f" {wanted[:80]!r}" if wanted else ""
+    numbers = {b.of for b in kept_backups(view, app, now) if history.numbered(b.of)}
+    advice = f"`{app_command('backups', app)}` lists the app's other backups"
+    if numbers:
+        advice = (
+            f"`shoal history {app}` lists those of version"
+            f" {', '.join(map(str, sorted(numbers)))}"
+        )
+    return NotFound(
+        f"version {version.number} of {app} has no backup{which} of its data. If backups are"
+        f" scheduled, Shoal takes one before an image changes, and keeps it for {KEPT_FOR.days}"
+        f" days; {advice}"
+    )
+
+
+def _unrestored(
+    view: View, version: AppVersion, restored: Sequence[RestoredVolume]
+) -> Iterator[str]:
+    local, names = volumes_of_app(view, version.app), {volume.name for volume in restored}
+    for name in sorted({volume.name for volume in local if volume.is_excluded} - names):
+        yield f"volume {name} cannot be restored, because a label excludes it from backups"
+    specs = (*version.services.values(), *(s.spec for s in view.services_of_app(version.app)))
+    mounts = {s for spec in specs for s in data_mounts(replace(spec, labels={})).values()}
+    for storage in sorted(mounts):
+        if not any(may_be_same(volume.volume, storage.source) for volume in local):
+            yield f"{storage.description} cannot be restored: it stays as it is now"
+
+
+def _doubts(chosen: VersionBackup, backups: Sequence[VersionBackup]) -> Iterator[str]:
+    if chosen.failed not in (0, chosen.of):
+        yield (
+            f"version {chosen.failed} had failed before this backup, and may have changed its"
+            " data"
+        )
+    for later in [backup for backup in backups if backup.taken_at > chosen.taken_at][-1:]:
+        yield (
+            f"the backup of {utc_text(later.taken_at)} is newer, but version {chosen.before}"
+            f" may have changed its data: --backup {later.id} chooses it"
+        )
+
+
+def _other_writers(view: View, app: str, volumes: Sequence[RestoredVolume]) -> Iterator[str]:
+    users = (s.spec for volume in volumes for s in services_using(view, volume.volume))
+    if names := sorted({spec.name for spec in users if app_of(spec.labels) != app}):
+        yield (
+            "these services of other apps restart with the restored data:"
+            f" {first_names(names, _NAMED)}"
+        )
+    tasks = (t for s in view.services_of_app(app) for t in view.tasks_of_service(s.id))
+    if names := sorted(
+        {t.service_spec.name for t in tasks if not t.ended and unreachable(view, t)}
+    ):
+        yield (
+            f"on a node that is down, the present release of {first_names(names, _NAMED)} may"
+            " still run"
+        )

@@ -1,0 +1,122 @@
+"""Requests the backups that rollouts wait for, and collects their snapshots. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.version_backups import keeping
+from manager.backup.take_over import PAUSED, paused_place
+from manager.backup.volumes.coverage import AppVolume, uncovered_data, volumes_of_app
+from manager.backup.volumes.status import followed_backup, record_of, schedule_of
+from manager.data_locks import awaited_work
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.store.keyed_changes import put
+from manager.view import View
+from shoal.model.changes import Change, Update
+from shoal.model.data_work import BackupRule, DataWork, KeptSnapshot, Stage
+from shoal.model.volume_backups import AppRestore, BackupOrder, VolumeBackupRecord
+from shoal.model.volume_jobs import BackedUp
+
+
+def why_no_backup(view: View, app: str) -> str:
+    """Return why an app's data cannot be backed up now, apart from excluded data; or ""."""
+    return next(_uncovered(view, app), "") or _obstacle(view, app)
+
+
+def _uncovered(view: View, app: str) -> Iterator[str]:
+    for data in uncovered_data(view, view.services_of_app(app)):
+        yield (
+            f"no backup covers {data.mount} of service {data.service}: use a local volume, or"
+            " exclude it with the label shoal.backup.exclude"
+        )
+
+
+def _volumes(view: View, app: str) -> list[AppVolume]:
+    return [volume for volume in volumes_of_app(view, app) if not volume.is_excluded]
+
+
+def _obstacle(view: View, app: str) -> str:
+    if not (volumes := _volumes(view, app)):
+        return ""
+    if (schedule := schedule_of(view)) is None or not schedule.covers(app):
+        return (
+            f"no backup schedule covers app {app}: an admin sets one with"
+            " `shoal backup schedule WHEN --to PLACE --volumes`"
+        )
+    if paused_place(view) is not None:
+        return PAUSED
+    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+        return f"a restore of app {app} is {restore.state}"
+    lost = (volume for volume in volumes if is_lost(view.node(volume.node_id)))
+    return next((f"node {v.hostname}, which has volume {v.name}, is down" for v in lost), "")
+
+
+def _awaiting(view: View, app: str) -> DataWork | None:
+    work = awaited_work(view, app)
+    return work if work is not None and work.stage is Stage.BACKUP else None
+
+
+def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that request the missing snapshots, or end the wait for them."""
+    if (work := _awaiting(view, app)) is None:
+        return ()
+    if reason := (why_no_backup if work.rule is BackupRule.REQUIRED else _obstacle)(view, app):
+        return (Update(work.after_backup(reason)),)
+    records = {volume: record_of(view, volume.key, now) for volume in _volumes(view, app)}
+    if missing := [record for v, record in records.items() if _snapshot(work, v) is None]:
+        order = BackupOrder(at=now)
+        return tuple(put(view, replace(r, order=order)) for r in missing if r.order is None)
+    if any(followed_backup(view, record, now) for record in records.values()):
+        return ()  # files that were read before a dump are read again
+    done = replace(work.after_backup(), warnings=(*work.warnings, *_uncovered(view, app)))
+    return Update(done), *keeping(view, app, work.backup, now)
+
+
+def _snapshot(work: DataWork, volume: AppVolume) -> KeptSnapshot | None:
+    own = (s for s in work.backup.snapshots if (s.name, s.copy) == (volume.name, volume.copy))
+    return next(own, None)
+
+
+def kept_snapshot(volume: AppVolume, done: BackedUp, run: str, at: datetime) -> KeptSnapshot:
+    return KeptSnapshot(
+        name=volume.name,
+        copy=volume.copy,
+        snapshot=done.snapshot,
+        run=run,
+        taken_at=at,
+        method=done.content.kind,
+        size=done.size,
+    )
+
+
+class AwaitedBackup:
+    """Reports a backup to the rollout that has waited for it from its start to its end."""
+
+    def __init__(self, view: View, volume: AppVolume, begun: VolumeBackupRecord) -> None:
+        self._view = view
+        self._volume = volume
+        work = _awaiting(view, volume.app)
+        self._rollout = (
+            work.rollout if work and (begun.order or _snapshot(work, volume)) else ""
+        )
+
+    def _work(self) -> DataWork | None:
+        work = _awaiting(self._view, self._volume.app)
+        return work if work is not None and work.rollout == self._rollout else None
+
+    def saving(self, done: BackedUp, run: str, at: datetime, storage: str) -> list[Change]:
+        if (work := self._work()) is None:
+            return []
+        volume, earlier = self._volume, _snapshot(work, self._volume)
+        others = (s for s in work.backup.snapshots if s != earlier)
+        snapshots = (*others, kept_snapshot(volume, done, run, at))
+        backup = replace(work.backup, storage=storage, snapshots=snapshots)
+        doubts = (f"the backup of volume {volume.name}: {doubt}" for doubt in done.doubts)
+        return [Update(replace(work, backup=backup, warnings=(*work.warnings, *doubts)))]
+
+    def failing(self, error: str) -> list[Change]:
+        work = self._work()
+        return (
+            [Update(work.after_backup(f"volume {self._volume.name}: {error}"))] if work else []
+        )

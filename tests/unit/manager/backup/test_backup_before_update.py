@@ -1,0 +1,111 @@
+"""The backup that a rollout takes before it changes an image."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from manager.apps.status.history import history
+from manager.backup.storage.repository_retention import expired
+from shoal.model.api.repositories import Retention
+from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.data_work import BackupRule
+from shoal.model.errors import FailedPrecondition
+from tests.unit.manager.apps.canary_cluster import report_abilities
+from tests.unit.manager.backup.backed_up_apps import HOUR
+from tests.unit.manager.backup.migrating_app import release, with_shop
+
+
+def contents(shop, backup) -> list[str]:
+    return [
+        shop.apps.storage.repositories[s.name].saved[s.snapshot][1] for s in backup.snapshots
+    ]
+
+
+@with_shop
+async def test_deploy_of_stateless_service_first_backs_up_database_then_files(shop):
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    (backup,) = shop.backups
+    assert (contents(shop, backup), shop.data) == (["rows", "photos"], "migrated")
+    (shown,) = history(shop.memory, "shop", shop.apps.now())[0].backups
+    assert (shown.before, shown.kept_until - shown.taken_at) == (2, timedelta(days=7))
+    assert not history(shop.memory, "shop", shown.kept_until)[0].backups
+
+    await shop.apps.back_up()
+    snapshots = await shop.apps.storage.repositories["shop_db"].snapshots()
+    old = expired(snapshots, Retention(hourly=0, daily=1), shown.kept_until)
+    assert backup.snapshots[0].snapshot not in {snapshot.id for snapshot in old}
+
+
+@with_shop
+async def test_flag_rollback_and_unchanged_images_take_no_backup(shop):
+    assert (await shop.cluster.deploy(release("web:1"), force_recreate=True)).succeeded
+    assert (await shop.cluster.deploy(release("web:2"), no_backup=True)).succeeded
+    assert (await shop.cluster.rollback()).succeeded
+    assert shop.apps.storage.repositories["shop_db"].contents == ["new"]
+
+
+@with_shop
+async def test_failed_backup_stops_update_but_only_warns_deploy(shop):
+    shop.apps.disks.failing.add("shop_files")
+    verdict = await shop.update()
+    assert not verdict.succeeded
+    assert "its backup failed: volume shop_files: input/output error" in verdict.summary
+    assert (shop.state, shop.backups) == (("web:1", "rows"), [])
+
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert "warning: the deploy went on without a backup" in shop.cluster.notices
+    assert not shop.backups
+
+
+@with_shop
+async def test_slow_backup_holds_up_update_but_not_deploy(shop):
+    shop.apps.disks.seconds = 200
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert "more than 60 s" in shop.cluster.notices
+    assert (await shop.update("web:3")).succeeded
+    (backup,) = shop.backups
+    assert (backup.of, contents(shop, backup)) == (2, ["migrated", "photos"])
+
+
+@with_shop
+async def test_deploy_without_backup_overtakes_waiting_update(shop):
+    shop.apps.disks.seconds = HOUR
+    waiting = shop.cluster.start(shop.update())
+    await asyncio.sleep(5)
+    async with asyncio.timeout(60):
+        assert (await shop.cluster.deploy(release("web:2"), no_backup=True)).succeeded
+        await waiting
+
+
+@with_shop
+async def test_update_fails_at_once_if_node_of_volume_is_down(shop):
+    await shop.apps.set_up(shop.apps.home("shop_db"), is_up=False)
+    async with asyncio.timeout(5):
+        assert "which has volume shop_db, is down" in (await shop.update()).summary
+
+
+@with_shop
+async def test_only_scheduled_update_needs_backup_schedule(shop):
+    await shop.apps.call(shop.apps.handlers.deselect)
+    assert "no backup schedule covers" in (await shop.update(rule=BackupRule.REQUIRED)).summary
+    assert shop.state == ("web:1", "rows")
+    assert (await shop.update()).succeeded
+
+
+@with_shop
+async def test_new_leader_finishes_backup(shop):
+    update = shop.cluster.start(shop.update())
+    await asyncio.sleep(15)
+    await shop.apps.change_leader()
+    assert (await update).succeeded
+    assert contents(shop, shop.backups[0]) == ["rows", "photos"]
+
+
+@with_shop
+async def test_older_manager_refuses_update_but_only_warns_deploy(shop):
+    await report_abilities(shop.apps.manager, (OWN_CAPABILITIES[0], "VOLUME_BACKUPS"))
+    with pytest.raises(FailedPrecondition, match="upgrade m1"):
+        await shop.update()
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert "warning: the volumes of shop are not backed up first" in shop.cluster.notices
