@@ -48,6 +48,7 @@ from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.data_work import DataWork, VersionBackups
+from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
@@ -176,6 +177,7 @@ KINDS = (
     Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitSource, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitBranch, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(GitGrants, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitLog, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewServices, Owner.APP, Lifetime.CUSTOM, affects_plans=False),

@@ -23,6 +23,7 @@ from manager.backup.cluster.operations import Backups
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
 from manager.control.credentials import RegistryLogins
+from manager.control.image_logins import source_login
 from manager.control.operations import Operations, OperationTools, RandomSources
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
@@ -277,4 +278,5 @@ class ManagerParts:
     def decrypted_secrets(self) -> DecryptedSecrets:
         """Return what decrypts registry credentials and secrets on demand."""
         logins = RegistryLogins(self.memory, self.sealer)
-        return DecryptedSecrets(logins, partial(secret_bytes, self.sealer))
+        of_source = partial(source_login, self.memory, self.sealer)
+        return DecryptedSecrets(logins, partial(secret_bytes, self.sealer), of_source)

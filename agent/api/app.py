@@ -60,6 +60,7 @@ def build(
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
     images.names.admit = partial(name_checks.admit_names, gateway)
     images.names.admit_access = partial(name_checks.admit_access, gateway)
+    images.names.source_login = partial(name_checks.source_login, gateway)
     images.names.admit_use = partial(name_checks.admit_use, gateway)
     caches = builds.cache_mounts
     new_images = NewImageHandlers(engine, ImageMaker(images, clock), images.names)

@@ -13,6 +13,7 @@ from agent.images.image import Image, Origin
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.access.image_names import ImageAccess, NameChanges
 from shoal.model.apps.project_binds import is_upload_name
+from shoal.model.git.grants import scope_in
 
 
 class NameGuard:
@@ -23,6 +24,7 @@ class NameGuard:
         self.admit: Callable[[NameChanges], Awaitable[None]] | None = None
         self.admit_use: Callable[[str, str], Awaitable[None]] | None = None
         self.admit_access: Callable[[ImageAccess], Awaitable[None]] | None = None
+        self.source_login: Callable[[str], Awaitable[str]] | None = None
 
     async def checked(self, after: Catalog) -> Catalog:
         """Authorize a deployer's catalog changes, and mark new images as theirs."""
@@ -59,8 +61,8 @@ class NameGuard:
             await self.admit_access(ImageAccess(image=image, login=login))
 
     async def check_use(self, text: str, use: str) -> None:
-        """Reject an admin's use of an image name that a deployer assigned locally."""
-        if self.admit_use is None or caller_is_limited():
+        """Keep admins, and git jobs with grants, from a name that a deployer has set here."""
+        if self.admit_use is None or (caller_is_limited() and not scope_in(caller_apps())):
             return
         record, name = self._catalog().find(text)
         if name is not None and name.tag is not None:

@@ -30,6 +30,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.git.grants import scope_in
 from shoal.model.ids import NodeID
 from shoal.model.service_images import image_names
 from shoal.model.states import NodeState
@@ -134,7 +135,8 @@ class ImageRights:
                 name
                 for name in made
                 if name not in known
-                and app in (image_apps(parse_reference(name).familiar_name, apps) or apps)
+                if app == scope_in(apps)
+                or app in (image_apps(parse_reference(name).familiar_name, apps) or apps)
             ]
             if new:
                 kept = (*known, *new)[-_KEPT_IMAGES:]

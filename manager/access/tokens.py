@@ -3,12 +3,13 @@
 from datetime import timedelta
 from itertools import count
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from manager.access.settings import Settings, valid_address
 from manager.access.users import Users, lifetime_of, new_name, user_name, valid_apps
 from manager.ca.authority import ROOT_LIFETIME
 from manager.control.operations import Operations
+from manager.source_grants import job_apps
 from manager.store.keyed_changes import put
 from manager.view import managers_in
 from shoal.common.clock import Clock
@@ -68,6 +69,7 @@ class Tokens:
         The account stays, so a rollout that the last job has begun goes on.
         """
         user = self._memory.keyed(AppUser, name) or self._new(name, Role.DEPLOYER, (app,))
+        user = replace(user, apps=job_apps(self._memory, app))
         me, managers = self._operations.me, managers_in(self._memory)
         nodes = sorted(managers, key=lambda node: node != me)
         addresses = tuple(managers[node].rpartition(":")[0].strip("[]") for node in nodes)

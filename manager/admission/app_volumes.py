@@ -41,14 +41,15 @@ class VolumeRights:
                     mount, (s for s in present if s.spec.labels == service.spec.labels)
                 ):
                     found.append(f"a placeholder in the name of the volume at {mount.target}")
-            elif not _mounts(mount, present) and not await self._is_own(
-                mount, owner_of(service)
-            ):
+            elif await self.is_foreign(mount, present, owner_of(service)):
                 found.append(
                     f"a volume at {mount.target} that is not the app's (a new one's name must"
                     f" begin with {owner_of(service)}_)"
                 )
         return found
+
+    async def is_foreign(self, mount: Mount, present: Sequence[Service], app: str) -> bool:
+        return not _mounts(mount, present) and not await self._is_own(mount, app)
 
     async def taken_by(
         self, apps: Collection[str], before: Service | None, service: Service

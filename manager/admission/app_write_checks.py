@@ -6,6 +6,8 @@ admin has given to an app, such as a shared network, the app keeps.
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from manager.access.app_images import is_image_id
 from manager.access.control import AccessControl
 from manager.access.ownership import (
@@ -21,11 +23,13 @@ from manager.admission import app_networks, app_routes
 from manager.admission.app_volumes import VolumeRights
 from manager.admission.host_resources import HostResources
 from manager.control.credentials import keeps_login, registry_auth_of
+from manager.control.image_logins import caller_logins
 from manager.control.plan_context import current_plan
+from manager.source_grants import ungranted
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.pacing import paced
-from shoal.common.engine_http.callers import caller_apps
+from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.access.privileges import refuse_outside
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.apps.settings import AppSettings
@@ -116,7 +120,8 @@ class AppLimits:
             *app_routes.crossings(self._view, self._after, before, service),
         ]
         subject = f"service {service.spec.name} asks for"
-        refuse_outside(subject, found or await self._volumes.crossings(present, service))
+        rest = replace(service, spec=ungranted(self._view, current_caller(), service.spec))
+        refuse_outside(subject, found or await self._volumes.crossings(present, rest))
         plan = current_plan()
         for image in image_names(service.spec):
             if plan and plan.is_dry_run and ("@" not in image or is_uploaded(image)):
@@ -127,12 +132,13 @@ class AppLimits:
         """Return the login to check an image with. A stored one is only for its repository."""
         if is_image_id(image):
             return ""
-        wanted = parse_reference(image)
+        wanted, sealer = parse_reference(image), self._access.operations.sealer
+        if login := caller_logins(self._view, sealer, owner_of(service))(wanted):
+            return login
         if wanted.domain != image_registry(service.spec):
             return ""
         if (plan := current_plan()) and (sent := plan.logins.get(service.spec.name)):
             return sent
-        sealer = self._access.operations.sealer
         is_stored = before is not None and keeps_login(sealer, before, service)
         if before and is_stored and parse_reference(image_of(before.spec)).name != wanted.name:
             return ""

@@ -12,12 +12,22 @@ from manager.access.one_off_rights import check_not_disguised, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.admission.app_write_checks import AppLimits
 from manager.admission.host_resources import HostResources
+from manager.admission.missing_grants import GrantCheck, changed_specs
 from manager.admission.withheld_settings import withholding_records
 from manager.control.credentials import keeps_login
 from manager.control.plan_context import current_plan
 from manager.ingress.route_conflicts import route_conflicts
 from manager.reviews.rights import check_writes, written_review_app
 from manager.sidecars import linked_services, linked_specs, shares_namespaces
+from manager.source_grants import (
+    as_job,
+    grants_of,
+    held_grants,
+    made_digests,
+    reserved_volumes,
+    source_app,
+    ungranted,
+)
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.pacing import paced
@@ -38,7 +48,9 @@ from shoal.model.access.records import (
     PrivateRouteNames,
 )
 from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
+from shoal.model.apps.versions import app_of
 from shoal.model.apps.withheld import WithheldSettings
+from shoal.model.audit import SHOAL, Caller
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
@@ -98,11 +110,30 @@ class StoreLimits:
     async def _admit(self, changes: Sequence[Change]) -> Sequence[Change]:
         by_deployer = caller_is_limited()
         checked = with_origins(self._view, changes)
+        await self._check_grants(list(changed_specs(self._view, checked)))
         records = await AppLimits(self._access, self._hosts, checked).admit()
         await (self._admit_deployer if by_deployer else self._admit_admin)(checked)
+        if held_grants(self._view, current_caller()):
+            await self._admit_admin(checked)
+            changes = [change for change in changes if not await self._is_granted(change)]
         if by_deployer:
             records += deployer_sidecars.recording(self._view, changes, self._clock.now())
         return records
+
+    async def _is_granted(self, change: Change) -> bool:
+        """Whether an admitted change is that of a sidecar with privileges."""
+        if not isinstance(service := change.object, Service) or not is_sidecar(service.spec):
+            return False
+        return bool(await self.privileges(service.spec))
+
+    async def _check_grants(self, specs: Sequence[tuple[str, ServiceSpec]]) -> None:
+        if app := source_app(self._view, current_caller()):
+            await GrantCheck(self._view, self._hosts, app).run(specs, self._in_spec)
+
+    async def _refuse_privileged(self, subject: str, spec: ServiceSpec) -> None:
+        if found := await self.ungranted_privileges(spec):
+            await self._check_grants([(subject, spec)])
+            refuse(subject, found)
 
     async def shared_privileges(self, service_name: str) -> list[str]:
         """Return the privileges that a service gains through shared namespaces."""
@@ -163,9 +194,16 @@ class StoreLimits:
 
     async def _check_images(self, after: View, service: Service) -> None:
         spec, before = service.spec, self._view.service(service.id)
+        if caller_is_limited() and (plan := current_plan()) and plan.is_dry_run:
+            return  # a git job has yet to build its images
+        app = owner_of(service)
         for image in images_of(spec):
             if not deployer_images.is_from_deployer(self._view, image):
                 continue
+            if image.digest in made_digests(self._view, grants_of(self._view, app)):
+                with acting_as(as_job(self._view, current_caller(), app)):
+                    if not await self.ungranted_privileges(spec, after):
+                        continue
             if (
                 before
                 and image in images_of(before.spec)
@@ -176,20 +214,25 @@ class StoreLimits:
                 raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
 
     async def _check_names(self, changes: NameChanges) -> None:
+        own = source_app(self._view, current_caller())
+        running = [service.spec for service in self._view.services_of_app(own)] if own else []
         async for spec in paced(list(kept_specs(self._view))):
+            is_earlier = own and app_of(spec.labels) == own and spec not in running
+            if is_earlier and all(image.digest for image in images_of(spec)):
+                continue  # or a revoked grant would stop builds while its versions are kept
             for name in changes.used_by(spec):
                 subject = f"image {name} is for service {spec.name}, which has"
-                refuse(subject, await self.privileges(spec))
+                await self._refuse_privileged(subject, spec)
 
     async def _check_service(self, service: Service, *, stays: bool) -> None:
         before, name = self._view.service(service.id), service.spec.name
         if before is not None:
-            refuse(f"service {name} has", await self.privileges(before.spec))
+            refuse(f"service {name} has", await self.ungranted_privileges(before.spec))
         if stays:
             check_not_disguised(before, service)
             is_checked = (plan := current_plan()) is not None and plan.has_checked_secrets
             moved = () if caller_apps() or is_checked else _secrets_moved(before, service)
-            found = (*await self.privileges(service.spec), *moved)
+            found = (*await self.ungranted_privileges(service.spec), *moved)
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
             if not is_checked:
                 await self._check_new_secrets(before, service)
@@ -197,7 +240,7 @@ class StoreLimits:
         for conflict in list(route_conflicts(self._view, before, service if stays else None)):
             other = conflict.service.spec
             subject = f"service {name} asks for {conflict.phrase} service {other.name}"
-            refuse(f"{subject}, which has", await self.privileges(other))
+            refuse(f"{subject}, which has", await self.ungranted_privileges(other))
 
     async def _check_seeds(self, before: Service | None, after: Service) -> None:
         """Reject copying project files into a volume that a privileged service mounts."""
@@ -217,7 +260,7 @@ class StoreLimits:
                         f"service {after.spec.name} copies files to volume {volume} of service"
                         f" {spec.name}, which has"
                     )
-                    refuse(subject, await self.privileges(spec))
+                    await self._refuse_privileged(subject, spec)
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
         """Yield a violation if a 0.1 manager could leak a login to a new registry."""
@@ -237,7 +280,7 @@ class StoreLimits:
             is_named = kind == "secret" and any(s.secret_name == payload.name for s in secrets)
             if is_named or payload.id in secret_and_config_ids(spec.task_template):
                 subject = f"{kind} {payload.name} is for service {spec.name}, which has"
-                refuse(subject, await self.privileges(spec))
+                await self._refuse_privileged(subject, spec)
 
     async def _check_new_secrets(self, before: Service | None, after: Service) -> None:
         """Keep a user who is limited to apps from reading a privileged service's secret."""
@@ -245,11 +288,14 @@ class StoreLimits:
         new -= {s.secret_id for s in _container(before).secrets}
         for other in services_of(self._view, {owner_of(after)}) if new else ():
             used = {s.secret_id for s in _container(other).secrets}
-            if new & used and not await self.privileges(other.spec):
+            if new & used and not await self.ungranted_privileges(other.spec):
                 new -= used
         for secret in [secret for secret in self._view.secrets() if secret.id in new]:
             await self._check_payload(secret)
             withheld = self._view.keyed(WithheldSettings, owner_of(secret))
+            had = {one.secret_name for one in _container(before).secrets}
+            if secret.name in had and held_grants(self._view, current_caller()):
+                continue
             if withheld is not None and secret.name in withheld.secrets:
                 subject = f"service {after.spec.name} asks for"
                 refuse(subject, [f"the secret {secret.name} of a former privileged service"])
@@ -259,9 +305,19 @@ class StoreLimits:
         own = await self._own_privileges(spec)
         return own or await self._shared_privileges(view or self._view, spec)
 
-    async def _shared_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
+    async def ungranted_privileges(
+        self, spec: ServiceSpec, view: View | None = None
+    ) -> list[str]:
+        """Return the privileges that are not granted to the caller."""
+        caller = current_caller()
+        own = await self._own_privileges(ungranted(self._view, caller, spec))
+        return own or await self._shared_privileges(view or self._view, spec, caller)
+
+    async def _shared_privileges(
+        self, view: View, spec: ServiceSpec, holder: Caller = SHOAL
+    ) -> list[str]:
         for other in linked_specs(view, spec):
-            if found := await self._own_privileges(other):
+            if found := await self._own_privileges(ungranted(self._view, holder, other)):
                 return [f"a namespace with service {other.name}, which has {found[0]}"]
         return []
 
@@ -279,6 +335,7 @@ class StoreLimits:
     def _in_spec(self, spec: ServiceSpec) -> list[str]:
         ports = [port.published_port for port in (*endpoint_of(spec).ports, *host_ports(spec))]
         found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
+        found += (f"the granted volume {name}" for name in reserved_volumes(self._view, spec))
         networks = (*spec.task_template.networks, *spec.networks)
         return found + self._hosts.cluster_host_networks({one.target for one in networks})
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from manager.access import deployer_images
 from manager.api.backend import Backend
+from manager.source_grants import held_grants, made_digests
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
@@ -32,7 +33,9 @@ class AccessHandlers:
     async def check_use(self, call: Call) -> web.StreamResponse:
         """Reject privileged use of an image that a deployer supplied. Needs no quorum."""
         image = parse_reference(call.text("image"))
-        if deployer_images.is_from_deployer(self._access.operations.memory, image):
+        view = self._access.operations.memory
+        own = made_digests(view, held_grants(view, current_caller()))
+        if deployer_images.is_from_deployer(view, image) and image.digest not in own:
             raise deployer_images.refusal(image, call.text("use"))
         return call.empty()
 

@@ -113,10 +113,11 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
 
 async def load_git(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of git sources."""
-    await import_in_thread("manager.api.git_sources")
+    await import_in_thread("manager.api.git_sources", "manager.api.git_grants")
+    from manager.api.git_grants import GrantHandlers
     from manager.api.git_sources import GitHandlers
 
-    return (GitHandlers(backend),)
+    return GitHandlers(backend), GrantHandlers(backend)
 
 
 async def load_hosts(backend: Backend) -> tuple[object, ...]:

@@ -1,8 +1,8 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, domains, a user's apps, availability, a silence's expiry, a source's URL
-and branch, and the mesh's public
+counts, roles, domains, a user's apps, availability, a silence's expiry, a source's URL,
+branch and grants, and the mesh's public
 keys, addresses and join port.
 """
 
@@ -47,6 +47,7 @@ from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_verification import ImageVerification
@@ -204,6 +205,7 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
     old, new = _public_values(before), _public_values(after)
     words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
     words["is paused"] = words.get("changes", "is paused")
+    words["given for"] = "source" if "grants" in fields else words.get("grants", "source")
     words["sealed"] = "credentials"
     words["is join port open"] = words.get("join port", "")
     return ", ".join(words.get(field, field.removeprefix("sealed ")) for field in fields)
@@ -212,6 +214,9 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
 def _public_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, GitSource):
         return {"url": stored.url, "branch": stored.branch or "default"}
+    if isinstance(stored, GitGrants):
+        held = stored.grants if stored.given_for else ()
+        return {"grants": " ".join(f"{g.kind}={g.argument}" for g in held) or "none"}
     if not isinstance(stored, DnsZone):
         return _plain_values(stored)
     names = " ".join(name.name for name in stored.names if not name.is_removed)

@@ -1,11 +1,65 @@
-"""Finds the login that the cluster has for an image. See docs/design/git-grants.md."""
+"""Finds the login that the cluster has for an image. See docs/design/git-grants.md.
+
+Each function returns `X-Registry-Auth`, or "" without a login.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
 
 from manager.control.credentials import registry_auth_of
+from manager.source_grants import grants_of, held_grants
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.access.image_names import images_of
+from shoal.model.apps.versions import app_of
+from shoal.model.defaults import image_registry
+from shoal.model.formats.image_reference import Reference
+from shoal.model.git.grants import GitGrants
 from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
 
 
 def login_of(view: View, sealer: Sealer, service: Service) -> str:
-    """Return `X-Registry-Auth` for the repository of a service's image; "" without a login."""
-    return registry_auth_of(sealer, view.service(service.id) or service)
+    """Return the login for a service's image: that of its git source, or its own."""
+    return source_login(view, sealer, service.spec) or registry_auth_of(sealer, service)
+
+
+def source_login(view: View, sealer: Sealer, spec: ServiceSpec) -> str:
+    """Return the login of the app's git source for a spec's image.
+
+    A node uses a task's login for its mounted images of that registry too.
+    """
+    if not (logins := stored_logins(sealer, grants_of(view, app_of(spec.labels)))):
+        return ""
+    names = [image.name for image in images_of(spec) if image.domain == image_registry(spec)]
+    return logins[names[0]] if names and logins.keys() >= set(names) else ""
+
+
+def caller_logins(view: View, sealer: Sealer, app: str) -> Callable[[Reference], str]:
+    """Return the lookup of the source's logins with which the caller may choose an image.
+
+    A deployer has them only for the repositories that the app runs.
+    """
+    return partial(_caller_login, view, sealer, app)
+
+
+def _caller_login(view: View, sealer: Sealer, app: str, image: Reference) -> str:
+    caller, login = (
+        current_caller(),
+        stored_logins(sealer, grants_of(view, app)).get(image.name),
+    )
+    if login and caller.is_limited and not held_grants(view, caller):
+        specs = (service.spec for service in view.services_of_app(app))
+        if all(used.name != image.name for spec in specs for used in images_of(spec)):
+            return ""
+    return login or ""
+
+
+def stored_logins(sealer: Sealer, record: GitGrants | None) -> dict[str, str]:
+    """Return a source's logins by repository."""
+    if record is None or not record.sealed:
+        return {}
+    return msgspec.json.decode(sealer.open(record.sealed, record.id), type=dict[str, str])

@@ -63,6 +63,9 @@ class WriteChecks(Protocol):
     async def privileges(self, spec: ServiceSpec) -> list[str]:
         """Return the host privileges that a service spec needs."""
 
+    async def ungranted_privileges(self, spec: ServiceSpec) -> list[str]:
+        """The same without those that are granted to the caller, if that is a git job."""
+
     def known_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
         """The same in a given view, by the nodes' last reports: it neither waits nor fails."""
 

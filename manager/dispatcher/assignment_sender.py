@@ -39,6 +39,7 @@ from shoal.common.clock import monotonic
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
+from shoal.model.git.grants import GitGrants
 from shoal.model.ids import NetworkID, NodeID
 from shoal.model.objects import Cluster, Network, Node, Service, ServiceVersion, Task
 from shoal.model.states import TaskState
@@ -145,6 +146,8 @@ class AssignmentSender:
                 self._on_cluster(event)
             case Network() as network if network.spec.ingress:
                 self._on_cluster(event)
+            case GitGrants():  # tasks carry its logins
+                self._wake_all()
             case _:
                 return
 

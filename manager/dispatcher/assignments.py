@@ -52,7 +52,7 @@ from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.resources import resource_environment
 from shoal.model.run_options import run_options
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.spec.service import PortConfig
+from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import NodeState, TaskState
 from shoal.model.task_context import context_of
@@ -146,9 +146,12 @@ class DecryptedSecrets(msgspec.Struct, frozen=True):
 
     credentials: Mapping[ServiceID, str]
     open_secret: OpenSecret
+    source_login: Callable[[ServiceSpec], str] = lambda _: ""
 
     def credentials_of(self, view: View, task: Task) -> str:
-        """Return the service's credentials if the task uses the same registry."""
+        """Return the git source's login, or the service's if the task uses its registry."""
+        if login := self.source_login(task.service_spec):
+            return login
         text = self.credentials.get(task.service_id, "")
         service = view.service(task.service_id) if text else None
         if service and image_registry(service.spec) != image_registry(task.service_spec):

@@ -19,6 +19,7 @@ from manager.git.credentials import (
     new_deploy_key,
     pinned_keys,
 )
+from manager.git.grants import following
 from manager.git.jobs import answer_of
 from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
@@ -98,6 +99,9 @@ class SourceRequests:
         if (source.url, source.branch) != (before.url, before.branch):
             source = replace(source, failing_since=None, error="", lacks_branch=False)
         changes = [put(view, replace(source, updated_at=now))] if source != stored else []
+        if changes:
+            of_grants, lapses = following(view, app, replace(source, updated_at=now))
+            changes, notices = [*changes, *of_grants], notices + lapses
         domain = old_domain = settings_of(view, app).domain
         if (typed := request.review_domain) is not None:
             domain = typed and parse_review_domain(typed)
@@ -232,7 +236,9 @@ class SourceRequests:
                 f"{counted(len(kept), 'review app')} will be removed with all data at"
                 f" {utc_text(expires)}, or earlier by `shoal app rm NAME`."
             )
-            return Group(tuple(changes), "git source removed"), (notice,) if kept else ()
+            of_grants, notices = following(view, app, None)
+            notices += (notice,) if kept else ()
+            return Group((*changes, *of_grants), "git source removed"), notices
 
         return await self._operations.writer.write(decide)
 

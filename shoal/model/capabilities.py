@@ -44,6 +44,7 @@ class Capability(Enum):
     ROLLING_REBOOT = "0.4", "a rolling reboot"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
     DATA_WORK = "0.5", "a rollout that backs up or replaces data"
+    GIT_GRANTS = "0.5", "a grant or registry login of a git source"
     IMAGE_FIRST = "0.5", "an update that fetches its image before it stops a task"
     MEMBER_HEALTH = "0.5", "keeping an unhealthy member of a cluster"
     REBOOT_CHECK = "0.5", "a reboot that waits for apt"

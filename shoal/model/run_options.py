@@ -41,7 +41,7 @@ _PORT = re.compile(r"\[?([0-9a-fA-F.:]+)\]?:(\d{0,5}):(\d{1,5})(?:/(tcp|udp|sctp
 _DOMAIN = re.compile(r"[\w.-]{1,64}", re.ASCII)
 _MAX_PORT = 65535
 _MAX_GPUS = 1024
-_CDI_DEVICE = re.compile(r"[a-zA-Z0-9][\w.-]*/[\w.-]+=[\w.:-]+", re.ASCII)
+CDI_DEVICE = re.compile(r"[a-zA-Z0-9][\w.-]*/[\w.-]+=[\w.:-]+", re.ASCII)
 
 Change = Callable[[HostConfig, str], HostConfig]
 
@@ -81,7 +81,7 @@ def with_run_options(host: HostConfig, options: Mapping[str, str]) -> HostConfig
 def address_ports(labels: Mapping[str, str]) -> tuple[AddressPort, ...]:
     """Return the ports of the label `shoal.run.publish` of a valid spec."""
     value = labels.get(PREFIX + PUBLISH)
-    return tuple(map(_address_port, _split_values(value))) if value else ()
+    return tuple(map(_address_port, split_values(value))) if value else ()
 
 
 def join_values(values: Sequence[str]) -> str:
@@ -91,7 +91,7 @@ def join_values(values: Sequence[str]) -> str:
     return ",".join(values)
 
 
-def _split_values(value: str) -> list[str]:
+def split_values(value: str) -> list[str]:
     if not value.startswith('["'):
         return value.split(",")
     try:
@@ -169,7 +169,7 @@ def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
     def change(host: HostConfig, value: str) -> HostConfig:
         present: Iterable[Any] = getattr(host, name) or ()
         return replace(
-            host, **{name: (*present, *(read(item) for item in _split_values(value)))}
+            host, **{name: (*present, *(read(item) for item in split_values(value)))}
         )
 
     return change
@@ -178,9 +178,9 @@ def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
 def _devices(host: HostConfig, value: str) -> HostConfig:
     """Add devices given by path, or by their CDI name (`vendor.com/kind=name`)."""
     named = tuple(
-        item.strip() for item in _split_values(value) if _CDI_DEVICE.fullmatch(item.strip())
+        item.strip() for item in split_values(value) if CDI_DEVICE.fullmatch(item.strip())
     )
-    plain = [item for item in _split_values(value) if item.strip() not in named]
+    plain = [item for item in split_values(value) if item.strip() not in named]
     mapped = (*host.devices, *(_device(item) for item in plain))
     asked = host.device_requests
     if named:
@@ -216,7 +216,7 @@ def _gpus(host: HostConfig, value: str) -> HostConfig:
 
 def _publish(host: HostConfig, value: str) -> HostConfig:
     bindings = dict(host.port_bindings)
-    for port in map(_address_port, _split_values(value)):
+    for port in map(_address_port, split_values(value)):
         key = f"{port.target}/{port.protocol}"
         binding = PortBinding(host_ip=port.address, host_port=str(port.published or ""))
         bindings[key] = (*bindings.get(key, ()), binding)
@@ -238,7 +238,7 @@ def _address_port(text: str) -> AddressPort:
 
 
 def _annotations(host: HostConfig, value: str) -> HostConfig:
-    pairs = (item.partition("=") for item in _split_values(value))
+    pairs = (item.partition("=") for item in split_values(value))
     return replace(host, annotations={_non_empty(name): text for name, _, text in pairs})
 
 

@@ -121,14 +121,17 @@ class GitServer:
     async def _deploy(self, work: DeployCommit) -> GitResult:
         user = self._manager.memory.keyed(AppUser, parse_token(work.token).name)
         app = review_app_name(work.app, work.review) if work.review else work.app
-        assert user.apps == (app,)
+        assert user.apps[0] == app
         body = {
             **self._commits[work.commit](),
             "RequestID": work.request_id,
             "Commit": {"ID": work.commit},
         }
         body.setdefault("Confirmed", work.confirmed)
-        headers = [JSON_CONTENT, (CALLER, encode_caller(person(user.name, user.role, app)))]
+        headers = [
+            JSON_CONTENT,
+            (CALLER, encode_caller(person(user.name, user.role, *user.apps))),
+        ]
         path = f"/shoal/v1/apps/{app}/deploy"
         request = Request("POST", path, headers, msgspec.json.encode(body))
         while True:

@@ -6,10 +6,12 @@ import msgspec
 import structlog
 
 from agent.api.cluster import ClusterGateway
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.image_names import ImageAccess, NameChanges
+from shoal.model.api.git_routes import BASE_IMAGE_LOGIN
 from shoal.model.api.shoal_routes import IMAGE_ACCESS_CHECK, IMAGE_NAMES_CHECK, IMAGE_USE_CHECK
-from shoal.model.errors import ClusterError, PermissionDenied
+from shoal.model.errors import ClusterError, PermissionDenied, Unavailable
 
 _log = structlog.get_logger(__name__)
 
@@ -30,8 +32,14 @@ async def admit_access(manager: ClusterGateway, access: ImageAccess) -> None:
     await manager.ask("POST", IMAGE_ACCESS_CHECK.path(), msgspec.json.encode(access))
 
 
+async def source_login(manager: ClusterGateway, repository: str) -> str:
+    """Ask the manager for the login that the calling git job's source has, or ""."""
+    target = build_target(BASE_IMAGE_LOGIN.path(), query={"repository": repository})
+    return str((await manager.ask("GET", target))["Login"])
+
+
 async def admit_use(manager: ClusterGateway, image: str, use: str) -> None:
-    """Authorize use of an image; allow it for repairs if the manager is down."""
+    """Authorize use of an image; allow an admin's for repairs if the manager is down."""
     if not manager.is_manager:
         return
     try:
@@ -41,6 +49,10 @@ async def admit_use(manager: ClusterGateway, image: str, use: str) -> None:
     except PermissionDenied:
         raise
     except (ClusterError, TimeoutError) as error:
+        if caller_is_limited():
+            raise Unavailable(
+                f"the manager did not say who tagged {image}: try again"
+            ) from error
         _log.warning(
             "failed to check with the manager who tagged an image",
             image=image,

@@ -18,8 +18,9 @@ from agent.images.store import ImageStore
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import NotFound
-from shoal.model.formats.image_reference import parse_reference
-from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for, decode_auth, encode_auth
+from shoal.model.git.grants import scope_in
 
 _ID = "sha256:"
 
@@ -51,7 +52,8 @@ class BaseImages:
             else:
                 await self._check_access(name, image)
                 await self._images.trust.check(known_as)
-                await self._images.names.check_use(known_as, "an admin's build uses it")
+                whose = "a build with grants" if caller_apps() else "an admin's build"
+                await self._images.names.check_use(known_as, f"{whose} uses it")
         self.keep(image)
         return image
 
@@ -62,11 +64,14 @@ class BaseImages:
         reference = parse_reference("image" if name.startswith(_ID) else name).tagged()
         if image is not None and origin_of(image, reference) is not Origin.REGISTRY:
             reference = replace(reference, digest=image.manifest_digest)
-        auth = await self._login(reference.domain)
+        auth = await self._login(reference)
         login = encode_auth(auth) if auth is not None and auth.has_credentials else ""
         await self._images.names.check_access(reference.familiar, login)
 
-    async def _login(self, registry: str) -> RegistryAuth | None:
+    async def _login(self, image: Reference) -> RegistryAuth | None:
+        registry, ask = image.domain, self._images.names.source_login
+        if ask is not None and scope_in(caller_apps()):
+            return decode_auth(await ask(image.name))
         if self._request.credentials is not None:
             return await self._request.credentials(registry)
         return auth_for(registry, self._request.auths)
@@ -117,7 +122,7 @@ class BaseImages:
         reference = parse_reference(name)
         if reference.digest is not None:  # a pull by digest may not need the registry
             await self._check_access(name, None)
-        auth = await self._login(reference.domain)
+        auth = await self._login(reference)
         pull = partial(self._images.pull, name, auth, platform or None, verify=False)
         image = await run_with_progress(pull, output.pull_progress)
         if platform:

@@ -6,6 +6,7 @@ of cache compares it: local images, other managers, `--cache-from`. Images of ve
 """
 
 import hashlib
+from collections.abc import Iterable
 
 import msgspec
 
@@ -14,6 +15,7 @@ from agent.images.new_image import Draft
 from agent.images.store import ImageStore
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.built_steps import MAX_STEPS, BuiltStep
+from shoal.model.git.grants import scope_in
 
 _BY_DEPLOYER = "deployer:"
 _FORMAT = 1
@@ -37,7 +39,7 @@ def step_key(*inputs: object) -> str:
 def keys_of_draft(draft: Draft) -> tuple[str, ...]:
     """Return the cache keys a step may match; admins never reuse deployers' steps."""
     key = cache_key(draft.base, draft.cache_key)
-    return (key, _BY_DEPLOYER + key) if caller_is_limited() else (key,)
+    return (key, _of_deployer(key, caller_apps())) if caller_is_limited() else (key,)
 
 
 def key_of_image(image: Image) -> str:
@@ -45,7 +47,12 @@ def key_of_image(image: Image) -> str:
     if not image.history or not image.history[-1].cache_key:
         return ""
     key = cache_key(image.parent, image.history[-1].cache_key)
-    return _BY_DEPLOYER + key if image.by_deployer else key
+    return _of_deployer(key, image.by_app.split(",")) if image.by_deployer else key
+
+
+def _of_deployer(key: str, apps: Iterable[str]) -> str:
+    """A loaded image can claim any key, so git jobs with grants reuse only their own steps."""
+    return _BY_DEPLOYER + (cache_key(key, scope) if (scope := scope_in(apps)) else key)
 
 
 class OwnSteps:

@@ -32,6 +32,7 @@ from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
 from manager.apps.status.service_versions import kept_spec, spec_versions
 from manager.control.credentials import registry_auth_of
+from manager.control.image_logins import caller_logins
 from manager.control.lookup import find_service
 from manager.store.tables import Tables, tables_of
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -321,7 +322,10 @@ class SourceHandlers:
             if (login := decode_auth(registry_auth_of(self._sealer, service)))
         }
         request = DeployRequest(document={}, credentials=logins)
-        pinner = ImagePinner(self._view, self._operations.me, self._ask_agent, request)
+        of_source = caller_logins(self._view, self._sealer, intent.app.name)
+        pinner = ImagePinner(
+            self._view, self._operations.me, self._ask_agent, request, of_source
+        )
         try:
             app = await pinner.pinned(replace(intent.app, services=new))
         except InvalidArgument as error:

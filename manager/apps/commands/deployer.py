@@ -53,6 +53,7 @@ from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.apps.volumes.volume_rows import VolumeRows
+from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.data_locks import check_no_swap, check_unlocked
@@ -111,7 +112,10 @@ class Deployer:
         request, source = await self._with_stored_secrets(app, request)
         with masking_errors(request.variables.stored):
             spec, binds = await self._binds(app, request).resolved()
-        pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
+        of_source = caller_logins(self._memory, self._operations.sealer, app)
+        pinner = ImagePinner(
+            self._memory, self._operations.me, self._ask_agent, request, of_source
+        )
         intent = of_caller(
             self._memory, deploy_intent(self._memory, spec, request), current_caller()
         )

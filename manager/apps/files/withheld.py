@@ -3,6 +3,7 @@
 A deployer's client gets a stand-in for each, and the manager puts the value back where it was.
 """
 
+import asyncio
 import copy
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -10,12 +11,16 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.files.uses import UseFinder
 from manager.apps.files.withholding import Withholding
+from manager.apps.records.history_store import read_history
+from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import secret_ids
 from manager.control.operations import Operations
+from manager.source_grants import held_grants
 from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.settings import (
     AppSettings,
@@ -120,7 +125,25 @@ async def withheld_variables(
         ):
             privileged[spec.name] = spec
     names = await Withholding(operations, view, app, privileged).names(changes)
-    return Withheld(names.variables, privileged)
+    withheld = Withheld(names.variables, privileged)
+    if held_grants(view, current_caller()):
+        return await _without_granted(operations, view, app, withheld)
+    return withheld
+
+
+async def _without_granted(
+    operations: Operations, view: Tables, app: str, withheld: Withheld
+) -> Withheld:
+    """A push controls the services with its grants, so it gets the values that they have."""
+    names, closed, finder = withheld.names, {}, UseFinder()
+    sources = SourceHistory(view, operations.sealer, read_history(view, app)).running()
+    for name, spec in withheld.services.items():
+        if await operations.checks.ungranted_privileges(spec):
+            closed[name] = spec
+        elif names and (source := sources.get(name)):
+            uses = await asyncio.to_thread(finder.of, source, spec)
+            names -= {one for one in uses.concealed if source.is_stored(one)}
+    return Withheld(names, closed)
 
 
 async def withheld_from_caller(operations: Operations, app: str) -> Withheld:

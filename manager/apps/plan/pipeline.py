@@ -37,6 +37,7 @@ from manager.apps.plan.placement.plan import has_placement, paths_to_survey, wit
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner
 from manager.apps.plan.privileges import (
+    check_granted_builds,
     check_prepared,
     check_privileges,
     sources_of_deployer,
@@ -53,9 +54,11 @@ from manager.apps.state.app_records import history_to_store
 from manager.apps.state.app_state import AppState, read_state
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.control.credentials import registry_auth_of
+from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.replication.notices import app_notices
+from manager.source_grants import granted_paths
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from shoal.common.clock import Clock
@@ -121,6 +124,7 @@ class Pipeline:
         with planning(context := PlanContext(is_dry_run, intent.credentials)):
             await operations.checks.admit(plan.all_changes)
             await check_privileges(before, operations, target, plan)
+            await check_granted_builds(operations, rendered.state, target)
             await check_prepared(operations, target, plan, context)
         await check_node_versions(self._memory, plan, ask)
         plan = await self._placed(view, target, plan)
@@ -195,7 +199,8 @@ class Pipeline:
             if (login := decode_auth(text))
         }
         request = DeployRequest(document={}, credentials=logins)
-        pinner = ImagePinner(view, self._operations.me, self._ask_agent, request)
+        of_source = caller_logins(view, sealer, app.name)
+        pinner = ImagePinner(view, self._operations.me, self._ask_agent, request, of_source)
         found = await pinner.pinned(replace(app, services=new, notices=()))
         return replace(
             target,
@@ -206,11 +211,13 @@ class Pipeline:
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
         """Add host path placement to the plan.
 
-        A deployer cannot change services with host paths, and gets no information about them.
+        A deployer gets no information about host paths, except a git job about granted ones.
         """
         if not has_placement(copy, target):
             return plan
-        paths = () if caller_is_limited() else paths_to_survey(copy, target, plan)
+        paths = paths_to_survey(copy, target, plan)
+        if caller_is_limited():
+            paths &= granted_paths(copy, current_caller())
         survey = await survey_paths(copy, self._ask_agent, paths)
         wanted = addresses_to_survey(copy, target, plan)
         addresses = await survey_addresses(copy, self._ask_agent, wanted)

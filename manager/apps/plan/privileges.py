@@ -1,19 +1,26 @@
 """Keeps what deployers have prepared away from privileged services and from other apps."""
 
+import asyncio
+
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
+from manager.apps.records.settings import present
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
+from manager.apps.state.app_state import AppState
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.sidecars import linked_specs
+from manager.source_grants import as_job, held_grants
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
 from shoal.model.access.api import Role
+from shoal.model.access.image_names import images_of
+from shoal.model.apps.names import built_image_name
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied
@@ -47,6 +54,30 @@ async def check_privileges(
                 )
 
 
+async def check_granted_builds(operations: Operations, state: AppState, target: Target) -> None:
+    """Keep deployers' variables out of all builds if a service with grants runs one of them.
+
+    One build can be the image, the base or the cache of another service.
+    """
+    variables = present(state.settings.stored.variables)
+    names = {name for name, entry in variables.items() if not entry.by_admin}
+    if not (names and held_grants(operations.memory, current_caller())):
+        return
+    specs = [service.spec for service in target.app.services.values()]
+    built = {built_image_name(target.app.name, short_name(spec)) for spec in specs}
+    specs = [spec for spec in specs if any(i.familiar_name in built for i in images_of(spec))]
+    granted = [spec for spec in specs if await operations.checks.privileges(spec)]
+    for spec in specs if granted else ():
+        uses = await asyncio.to_thread(state.finder.of, target.sources[spec.name], spec)
+        for name in sorted(names & uses.at_deploy):
+            raise PermissionDenied(
+                f"service {short_name(granted[0])} has grants, and the variable {name}, which"
+                f" {variables[name].updated_by} has set as a deployer, could reach its image"
+                f" through the build of {short_name(spec)}. Check it with `shoal env ls"
+                f" --reveal {name}`, and set it again as an admin"
+            )
+
+
 async def check_prepared(
     operations: Operations, target: Target, plan: DeployPlan, context: PlanContext
 ) -> None:
@@ -57,13 +88,15 @@ async def check_prepared(
         if wanted := target.app.services.get(step.spec.name):
             names.update(name for _, name in references_of(wanted.spec))
         kinds = {
-            (one.by_app_user, one.by_app_user or one.chooses_secrets): one.setting
+            (one.by_app_user, one.by_app_user or one.chooses_secrets, one.by_grant): one.setting
             for one in reversed(target.confined.get(step.spec.name, ()))
         }
-        for (by_app_user, with_secrets), setting in reversed(kinds.items()):
+        for (by_app_user, with_secrets, by_grant), setting in reversed(kinds.items()):
             changes = [c for c in plan.all_changes if _name_of(c) in names]
             author = caller.limited_to(target.app.name)
-            if not by_app_user:  # it may change no secret, so other changes of them must pass
+            if by_grant:
+                author = as_job(operations.memory, caller, target.app.name)
+            elif not by_app_user:  # it may change no secret, so other changes of them must pass
                 author = replace(caller, role=Role.DEPLOYER.value)
                 changes = [c for c in changes if not isinstance(c.object, Secret)]
             context = context._replace(has_checked_secrets=not with_secrets)
@@ -88,9 +121,10 @@ async def sources_of_deployer(
     Files that give the same spec today can give any other when an admin sets a variable.
     """
     marks = {"by_deployer": True, "by_app_user": bool(caller_apps())}
+    marks["by_grant"] = held_grants(view, current_caller()) is not None
     return {
         name: replace(source, project=replace(source.project, **marks))
         for name, source in sources.items()
         if (running := view.service_named(name)) is None
-        or not await operations.checks.privileges(running.spec)
+        or not await operations.checks.ungranted_privileges(running.spec)
     }

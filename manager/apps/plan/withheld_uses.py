@@ -15,8 +15,9 @@ from manager.apps.render.target import Target
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.state.app_state import AppState
 from manager.control.operations import Operations
+from manager.source_grants import held_grants
 from manager.view import View
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.settings import withheld_error
 from shoal.model.apps.versions import short_name
@@ -45,6 +46,8 @@ async def check_withheld(
         is_privileged = bool(operations.checks.known_privileges(view, spec)) or (
             caller_is_limited() and name in withheld.services
         )
+        if held_grants(view, current_caller()):  # a push can read what its services get
+            is_privileged = name in withheld.services
         found = _revealed(view, state, target, spec, withheld, is_privileged=is_privileged)
         for variable, is_named in await asyncio.to_thread(list, found):
             if caller_is_limited():

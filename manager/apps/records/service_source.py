@@ -9,12 +9,16 @@ from shoal.model.apps.settings import ProjectVariables
 
 
 class DeployedProject(Struct, frozen=True):
-    """A project's files with the values of its deploy. They never change afterwards."""
+    """A project's files with the values of its deploy. They never change afterwards.
+
+    `by_grant`: the deployer was a git job with grants.
+    """
 
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()
     by_deployer: bool = False
     by_app_user: bool = False
+    by_grant: bool = False
 
     def value(self, name: str) -> str | None:
         own = self.written.variables if self.written is not None else {}

@@ -5,7 +5,7 @@ service create` does.
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -78,7 +78,15 @@ class _Pin(msgspec.Struct, frozen=True):
 class ImagePinner:
     """Resolves the image tags of one deploy request to digests."""
 
-    def __init__(self, view: View, me: NodeID, ask: AskAgent, request: DeployRequest) -> None:
+    def __init__(
+        self,
+        view: View,
+        me: NodeID,
+        ask: AskAgent,
+        request: DeployRequest,
+        source_login: Callable[[Reference], str],
+    ) -> None:
+        self._source_login = source_login
         self._view = view
         self._me = me
         self._ask_agent = ask
@@ -227,7 +235,8 @@ class ImagePinner:
 
     async def _describe(self, reference: Reference) -> _Pin:
         path = f"/distribution/{reference.familiar}/json"
-        headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
+        sent = _header(reference.domain, self._request.credentials)
+        headers = {"X-Registry-Auth": self._source_login(reference) or sent}
         found = await self._ask(self._me, path, headers, _Distribution)
         platforms = _placement_platforms(found.platforms)
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)

@@ -17,11 +17,13 @@ class Prepared(Struct, frozen=True):
     Attributes:
         setting: describes it, with advice.
         chooses_secrets: it decides which secrets the service gets.
+        by_grant: it has the rights of the app's git source.
     """
 
     setting: str
     by_app_user: bool = True
     chooses_secrets: bool = True
+    by_grant: bool = False
 
 
 class Target(Struct, frozen=True, kw_only=True):

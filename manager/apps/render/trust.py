@@ -45,7 +45,8 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
                 f"the secret {key}, which no admin has stored. Set it again as an admin, with"
                 f" `shoal secret set {key}`"
             )
-    if old.project.by_deployer and refresher.changed_names(old, result.source, uses):
+    is_untrusted = old.project.by_deployer and not old.project.by_grant
+    if is_untrusted and refresher.changed_names(old, result.source, uses):
         return (
             "new values through a Compose file that a deployer has deployed. Check the file,"
             " add --no-deploy, and deploy it as an admin"
@@ -126,6 +127,7 @@ def prepared_changes(
             " deployed. Check the file, add --no-deploy, and deploy it as an admin",
             project.by_app_user,
             bool(choosing & changed),
+            project.by_grant,
         )
 
 

@@ -8,9 +8,10 @@ from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.control.operations import Operations
+from manager.source_grants import held_grants, made_digests
 from manager.view import managers_in
 from shoal.common.aio.concurrent import run_all
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.project_binds import (
     content_digest,
@@ -54,8 +55,11 @@ class ReusableImages:
         `preferred` are the images that services use now; reusing them avoids a restart.
         """
         images = list(filter(is_uploaded, dict.fromkeys((*preferred, *self._in_specs(volume)))))
-        trusted = [image for image in images if image in self._trusted]
-        if trusted != images and not caller_is_limited() and await self.is_privileged(users):
+        held = held_grants(self._view, current_caller())
+        own = made_digests(self._view, held)
+        trusted = [i for i in images if i in self._trusted or i.partition("@")[2] in own]
+        may_be_privileged = held is not None or not caller_is_limited()
+        if trusted != images and may_be_privileged and await self.is_privileged(users):
             images = trusted
         reusable: dict[str, str] = {}
         for image in images:

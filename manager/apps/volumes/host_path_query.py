@@ -1,4 +1,4 @@
-"""Queries nodes for the state of host paths. Admins only."""
+"""Queries nodes for the state of host paths."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -7,8 +7,9 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.source_grants import granted_paths
 from manager.view import View
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState, PathSurvey
 from shoal.model.api.shoal_routes import HOST_PATHS
 from shoal.model.errors import ClusterError, ErrorCode, PermissionDenied
@@ -23,12 +24,12 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
     """Return each absolute path's state on each node; `UNKNOWN` without a response.
 
     Raises:
-        PermissionDenied: the caller is a deployer.
+        PermissionDenied: the caller is a deployer, and they are not granted to it.
     """
     wanted = sorted(set(paths))
     if not wanted:
         return {}
-    if caller_is_limited():
+    if caller_is_limited() and not granted_paths(view, current_caller()).issuperset(wanted):
         raise PermissionDenied(
             f"the host path {wanted[0]} needs the role admin, not deployer"
         ).with_code(ErrorCode.NEEDS_ADMIN)

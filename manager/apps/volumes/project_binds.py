@@ -31,8 +31,9 @@ from manager.apps.volumes.folder_sources import (
 from manager.apps.volumes.seed_states import VolumeState, volume_states
 from manager.apps.volumes.writable_bind_advice import WritableBindAdvice
 from manager.control.operations import Operations
+from manager.source_grants import ungranted
 from shoal.common.aio.pacing import paced
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.names import service_key
 from shoal.model.apps.project_binds import BindRoot
@@ -94,7 +95,9 @@ class ProjectBinds:
                 name = root.volume.name
                 specs = (service.spec for service in self._view.services())
                 users = [s for s in specs if any(m.source == name for m in mounts_in(s))]
-                users.append(root.service)
+                users = [
+                    ungranted(self._view, current_caller(), s) for s in (*users, root.service)
+                ]
                 if not (caller_is_limited() and await self._reusable.is_privileged(users)):
                     names.append(name)
         return silent | await volume_states(self._view, names, self._ask, with_files=True)

@@ -13,7 +13,7 @@ from manager.agents.job_streams import job_events
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
-from manager.control.credentials import registry_auth_of
+from manager.control.image_logins import login_of
 from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.encryption import Sealer
@@ -210,7 +210,7 @@ class NodeJobs:
 
     def _secrets(self) -> DecryptedSecrets:
         with_login = (service for service in self._view.services() if service.registry_auth)
-        logins = {s.id: registry_auth_of(self._sealer, s) for s in with_login}
+        logins = {s.id: login_of(self._view, self._sealer, s) for s in with_login}
         return DecryptedSecrets(logins, partial(secret_bytes, self._sealer))
 
     def _node(self, node: NodeID) -> Node:

@@ -1,11 +1,11 @@
-"""`shoal git add|ls|logs|sync|rm`."""
+"""The subcommands of `shoal git`."""
 
 import argparse
 
 from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.confirmation import add_yes_argument
-from shoal.cli.git import deploys, listing, sources
+from shoal.cli.git import deploys, grants, listing, sources
 from shoal.cli.subcommands import add_command, add_subcommands
 from shoal.cli.tables import add_json_argument
 
@@ -34,3 +34,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for one in (logs, sync):
         one.add_argument("--branch", default="", help="that of a review app")
     add_yes_argument(sync)
+    grants.add_commands(commands)

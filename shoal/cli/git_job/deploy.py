@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import re
 from collections.abc import Callable, Iterable
 from contextlib import chdir
 from functools import partial
@@ -52,6 +53,7 @@ from shoal.model.git.jobs import (
 
 _PAUSES = (4, 8)
 """For a node that has just failed, as the last leader may have, but still counts as ready."""
+_DOCKER_LOGIN = re.compile(r"(denied for (\S+), [a-z ]+)'docker login'")
 _STORE_VALUES = (
     "A deploy from git has only the repository's files: store other values with"
     " `shoal env set --app {app}` or `shoal secret set --app {app}`. For an `env_file`, run"
@@ -75,7 +77,7 @@ async def fetch_and_deploy(
         pauses = list(_PAUSES)
         while isinstance(result := await _Job(work, inputs, send).run(directory), ClusterError):
             if not pauses or code_of(result) != ErrorCode.NODE_SILENT:
-                return _failure(result)
+                return _failure(result, work)
             seconds = pauses.pop(0)
             say(f"Trying again in {seconds} s")
             await asyncio.sleep(seconds)
@@ -156,7 +158,7 @@ class _Job(deploy.Caller):
         except _SameInputs:
             return Untouched()
         except ClusterError as error:
-            failed = _failure(error)
+            failed = _failure(error, self._work)
             is_unloadable = self._rollout is None and not failed.is_temporary
             if is_unloadable and self._is_untouched(str(error)):
                 return Untouched()
@@ -201,13 +203,14 @@ def _lacks_values(error: ClusterError) -> bool:
     return any(isinstance(cause, lacking) for cause in causes_of(error))
 
 
-def _failure(error: ClusterError) -> Failed:
+def _failure(error: ClusterError, work: DeployCommit) -> Failed:
     is_lost = any(
         isinstance(one, Unavailable | Unauthenticated) for one in (error, error.__cause__)
     )
-    message = str(error).replace(
-        "'docker login'", "a login, which git deploys get from credential_helpers in host.toml"
-    )
+    advice = rf"an admin's `shoal git login {work.app} \2 --username USER`"
+    if work.review:
+        advice = "a login, which review apps get only from credential_helpers in host.toml"
+    message = _DOCKER_LOGIN.sub(rf"\1{advice}", str(error))
     return Failed(message=message, is_temporary=is_lost or code_of(error) in TEMPORARY_CODES)
 
 

@@ -17,6 +17,10 @@ shoal git logs shop --follow
 shoal git sync shop
 shoal git sync shop --branch feature/cart --yes
 shoal git rm shop
+shoal git grant home --host-path /etc/localtime:ro --device /dev/ttyUSB0 --volume media
+shoal git login shop ghcr.io/acme/shop --username ada --password-stdin < token.txt
+shoal git grants home
+shoal git revoke home --device /dev/ttyUSB0
 shoal status
 shoal status --app shop --json
 shoal ps

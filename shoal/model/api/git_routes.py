@@ -10,6 +10,10 @@ SOURCE_SYNC = Route("POST", "/shoal/v1/apps/{app}/git/sync", ADMIN, feature="git
 SOURCE_WAKE = Route("POST", "/shoal/v1/apps/{app}/git/wake", ADMIN, audit=None, feature="git")
 SOURCE_LOG = Route("GET", "/shoal/v1/apps/{app}/git/log", DEPLOYER, stream=True, feature="git")
 
+GRANT_LIST = Route("GET", "/shoal/v1/apps/{app}/git/grants", VIEWER, feature="git")
+GRANT_CHANGE = Route("POST", "/shoal/v1/apps/{app}/git/grants", ADMIN, feature="git")
+BASE_IMAGE_LOGIN = Route("GET", "/internal/base-image-login", ADMIN, feature="git")
+
 REVIEW_LIST = Route(
     "GET", "/shoal/v1/apps/{app}/reviews", VIEWER, scope=Scope.HANDLER, feature="reviews"
 )

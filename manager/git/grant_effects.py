@@ -1,0 +1,61 @@
+"""Says what a push can do with a grant. Pure."""
+
+from collections.abc import Collection
+from pathlib import PurePosixPath
+
+from manager.view import View
+from shoal.model.apps.versions import app_of
+from shoal.model.formats.wording import first_names
+from shoal.model.git.grants import WRITABLE, Grant, GrantKind
+from shoal.model.volumes.local_volumes import volume_mounts
+
+_NAMED = 3
+_ROOT = "become root on every node"
+_SOCKETS = ("/run/docker.sock", "/var/run/docker.sock", "/run/shoal", "/var/run/shoal")
+_KEYS = (
+    *("/var/lib/shoal", "/etc/shoal", "/etc/shadow", "/etc/ssh", "/root/.ssh", "/proc"),
+    *(f"{run}/{name}" for run in ("/run", "/var/run") for name in ("dbus", "systemd")),
+)
+_SYSTEM = (
+    *("/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/root", "/run", "/sbin"),
+    *("/sys", "/usr", "/var/run", "/var/spool"),
+)
+
+
+def effect_of(view: View, app: str, grant: Grant, others: Collection[Grant]) -> str:
+    """Complete the sentence "A push can ..."."""
+    verb = "read, change and delete" if grant.mode == WRITABLE else "read"
+    if grant.kind == GrantKind.LOGIN:
+        return f"run and build on every image of {grant.name}, but not read the password"
+    if grant.kind == GrantKind.DEVICE:
+        return (
+            f"use the device {grant.argument} on any node; for a disk or memory, that is root"
+        )
+    if grant.kind == GrantKind.HOST_PATH:
+        return _of_path(grant, verb, others)
+    users = sorted(
+        service.spec.name
+        for service in view.services()
+        if app_of(service.spec.labels) != app
+        if any(mount.source == grant.name for mount in volume_mounts(service.spec))
+    )
+    shared = f", also mounted by {first_names(users, _NAMED)}" if users else ""
+    return f"{verb} all data in the volume {grant.name}{shared}"
+
+
+def _of_path(grant: Grant, verb: str, others: Collection[Grant]) -> str:
+    path = PurePosixPath(grant.name)
+    if path.name == "docker.sock" or _overlaps(path, _SOCKETS):
+        return f"{_ROOT} and control the cluster: {path} gives the Docker socket, even with :ro"
+    text = f"{verb} all of {path} on any node"
+    for other in others:
+        is_writable = (other.kind, other.mode) == (GrantKind.HOST_PATH, WRITABLE)
+        if is_writable and PurePosixPath(other.name) in path.parents:
+            return f"{_ROOT}: through {other.name}, it can make {path} a link to any other path"
+    if _overlaps(path, _KEYS) or (grant.mode == WRITABLE and _overlaps(path, _SYSTEM)):
+        return f"{text}, which can be enough to become root there"
+    return text
+
+
+def _overlaps(path: PurePosixPath, others: Collection[str]) -> bool:
+    return any(path.is_relative_to(o) or PurePosixPath(o).is_relative_to(path) for o in others)

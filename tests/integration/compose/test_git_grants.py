@@ -1,0 +1,297 @@
+"""What the commits of a source may use, with real Compose files and in virtual time."""
+
+import asyncio
+import json
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from manager.control.image_logins import login_of
+from manager.source_grants import job_apps
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.image_names import NameChanges
+from shoal.model.changes import Group, Update
+from shoal.model.defaults import image_of
+from shoal.model.errors import NotFound, PermissionDenied
+from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.git.grant_names import parse_grant
+from shoal.model.git.grants import GitGrants
+from shoal.model.git.sources import GitSource
+from tests.doubles.git_jobs import person
+from tests.integration.compose.settings_app import ORIGIN, SettingsApp
+from tests.simulation.app_model.connections import serving_agent
+from tests.unit.manager.git.git_cluster import GitCluster, deployed, with_git
+
+TOKEN, DEPLOYER = person("ci", "deployer", "shop"), person("dev", "deployer")
+CLOCK = "volumes: ['/etc/localtime:/etc/localtime:ro']"
+GRANT = "host-path /etc/localtime:ro"
+MEDIA = "volumes: ['m:/m']", "volumes: {m: {name: media}}"
+OTHER_URL = "git@git.test:other/shop.git"
+
+
+def compose(web: str = CLOCK, rest: str = "", image: str = "v1") -> str:
+    return f"services:\n  web: {{image: '{image}', {web}}}\n{rest}"
+
+
+class Source(SettingsApp):
+    def __init__(self, git: GitCluster) -> None:
+        super().__init__(git.shop)
+        self.git = git
+
+    @property
+    def job(self):
+        return person("git:shop", "deployer", *job_apps(self.git.memory, "shop"))
+
+    async def grant(self, *texts: str, field: str = "Add", **more) -> dict:
+        grants = [parse_grant(*text.split()) for text in texts]
+        (line,) = await self.git.send("POST", "shop/git/grants", {field: grants, **more})
+        return json.loads(line)
+
+    async def push(self, text: str, branch: str = "main", **files: str) -> str:
+        """Return why the commit is not deployed, or ""."""
+        with acting_as(self.job):
+            project = await self.load({"compose.yaml": text, **files})
+        body = {"Document": project.document, "Files": project.files, "Origin": ORIGIN}
+        body |= {"Written": project.written, "Variables": project.variables, "Confirmed": None}
+        self.git.git.push(lambda: body, branch)
+        await self.git.wake()
+        await asyncio.sleep(50)
+        status = await self.git.status()
+        (result,) = [one for one in (status.head, *status.reviews) if one.branch == branch]
+        return (
+            "" if result.state in ("deployed", "unchanged") else result.message or result.state
+        )
+
+
+def with_source(test):
+    async def run(git: GitCluster) -> None:
+        async def answer(node, path, headers):
+            is_list = path == "/volumes"
+            return (
+                (200, b'{"Volumes": []}')
+                if is_list
+                else await git.shop.answer(node, path, headers)
+            )
+
+        git.manager.agents.connect = serving_agent(answer)
+        await deployed(git)
+        await test(Source(git))
+
+    return with_git(run)
+
+
+@with_source
+async def test_refusal_names_one_command_for_all_services(app: Source):
+    text = compose(
+        CLOCK, f"  hub: {{image: v1, devices: ['/dev/zero:/dev/x:r'], {MEDIA[0]}}}\n{MEDIA[1]}"
+    )
+    words = (await app.push(text)).split("`")[1].split(" --")
+    assert set(words) == {
+        "shoal git grant shop",
+        GRANT,
+        "volume media:rw",
+        "device /dev/zero:r",
+    }
+    await app.grant(*words[1:])
+    assert await app.push(text) == ""
+    assert await app.push(text.replace("v1", "v2")) == ""
+    assert await app.push(compose("")) == ""
+
+
+@with_source
+async def test_grant_covers_only_its_exact_name_and_mode(app: Source):
+    await app.grant("host-path /srv/a:ro", "device /dev/zero:r", "volume media:ro")
+    bind = "volumes: [{type: bind, source: /srv/a, target: /a, read_only: true, bind: {%s}}]"
+    root = "volumes: {m: {name: media, driver_opts: {type: none, o: bind, device: /}}}"
+    for *parts, expected in (
+        ("volumes: ['/srv/a:/a']", "--host-path /srv/a:rw`"),
+        ("volumes: ['/srv/a/b:/a:ro']", "--host-path /srv/a/b:ro`"),
+        ("volumes: ['/srv/ab:/a:ro']", "--host-path /srv/ab:ro`"),
+        (bind % "recursive: writable", "--host-path /srv/a:rw`"),
+        (bind % "propagation: rshared", "cannot be granted"),
+        ("devices: ['/dev/zero:/dev/zero:w']", "--device /dev/zero:rw`"),
+        ("volumes: ['/srv/a:/a:ro'], cap_add: [SYS_ADMIN]", "cannot be granted"),
+        (*MEDIA, "--volume media:rw`"),
+        ("volumes: ['m:/m:ro']", root, "driver options"),
+    ):
+        assert expected in await app.push(compose(*parts)), parts
+    assert (
+        await app.push(compose("volumes: ['/srv/a/:/a:ro', 'own:/b']", "volumes: {own: {}}"))
+        == ""
+    )
+
+
+@with_source
+async def test_granted_volume_keeps_the_driver_options_of_an_admin(app: Source):
+    nfs = "volumes: {m: {driver_opts: {type: nfs, o: addr=nas.test, device: ':/a'}}}"
+    await app.deploy(compose(MEDIA[0], nfs))
+    assert "--volume shop_m:rw`" in await app.push(compose(MEDIA[0], nfs, "v2"))
+    await app.grant("volume shop_m")
+    assert await app.push(compose(MEDIA[0], nfs, "v2")) == ""
+    assert "driver options" in await app.push(compose(MEDIA[0], nfs.replace(":/a", ":/b")))
+
+
+async def _to_other_url_and_back(app: Source) -> None:
+    assert "lapsed" in " ".join((await app.git.add(URL=OTHER_URL)).notices)
+    await app.git.add()
+
+
+async def _to_other_branch_and_back(app: Source) -> None:
+    app.git.git.heads["next"] = app.git.git.heads["main"]
+    await app.git.add(Branch="next")
+    await app.git.add(Branch="main")
+
+
+async def _changed_and_back_by_older_manager(app: Source) -> None:
+    source = replace(app.git.memory.keyed(GitSource, "shop"), updated_at=app.clock.now())
+    await app.operations.writer.write(lambda: (Group((Update(source),)), None))
+    await asyncio.sleep(1)
+    await app.git.add(Refresh="@daily")
+
+
+async def _removed_and_added(app: Source) -> None:
+    await app.git.send("DELETE", "shop/git")
+    await app.git.add()
+
+
+async def _revoked(app: Source) -> None:
+    assert "Service web still has" in (await app.grant(RevokeAll=True))["Notices"][0]
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        _to_other_url_and_back,
+        _to_other_branch_and_back,
+        _changed_and_back_by_older_manager,
+        _removed_and_added,
+        _revoked,
+    ],
+)
+def test_ended_grant_and_login_do_not_return(end):
+    async def test(app: Source) -> None:
+        await app.grant("volume media", "login r.test/a", Username="ada", Password="hunter22")
+        await app.git.add(Refresh="@weekly")
+        assert await app.push(compose(*MEDIA, "r.test/a:1")) == ""
+        await end(app)
+        assert not login_of(app.git.memory, app.operations.sealer, app.cluster.service("web"))
+        assert "--volume media:rw`" in await app.push(compose(*MEDIA, "v2"))
+        assert len((await app.grant(GRANT))["Grants"]) == 1
+        assert "--volume media:rw`" in await app.push(compose(*MEDIA, "v2"))
+        assert not app.git.memory.keyed(GitGrants, "shop").sealed
+
+    with_source(test)()
+
+
+@pytest.mark.parametrize("parts", [(CLOCK, ""), MEDIA])
+def test_granted_service_is_privileged_for_deployers_and_review_apps(parts):
+    async def test(app: Source) -> None:
+        await app.grant(GRANT, "volume media")
+        assert await app.push(compose(*parts)) == ""
+        for caller in (TOKEN, DEPLOYER):
+            for change in (
+                lambda: app.deploy(compose(*parts, "v2")),
+                lambda: app.set("web", no_deploy=True, LD_PRELOAD="/x"),
+                lambda: app.rollback(1),
+            ):
+                with acting_as(caller), pytest.raises(PermissionDenied):
+                    await change()
+        await app.git.add(Review=["f"], ReviewDomain="review.test")
+        assert "A review app is kept apart" in await app.push(compose(*parts), "f")
+
+    with_source(test)()
+
+
+@with_source
+async def test_only_values_of_admins_reach_a_granted_service(app: Source):
+    await app.grant(GRANT)
+    with acting_as(TOKEN):
+        await app.set(MODE="sh")
+        await app.set_secret(key=b"theirs")
+    text = compose(
+        CLOCK + ", command: '${MODE}', secrets: [key]", "secrets: {key: {file: key}}"
+    )
+    assert "variable MODE, which ci has set" in await app.push(text, key="x")
+    await app.set(MODE="serve")
+    assert "secret key, which no admin has stored" in await app.push(text, key="x")
+    await app.set_secret(key=b"ours")
+    assert await app.push(text, key="x") == ""
+    assert (await app.set(MODE="work")).succeeded
+    assert (await app.set_secret(key=b"new")).succeeded
+    assert await app.push(text.replace("v1", "v2"), key="x") == ""
+    assert (app.container("web").args, app.secrets("web")) == (("work",), {"key": b"new"})
+
+
+@with_source
+async def test_admin_s_value_gives_pushed_files_no_more_than_the_grants(app: Source):
+    await app.grant(GRANT)
+    assert await app.push(compose(CLOCK + ", privileged: '${DEBUG:-false}'")) == ""
+    with pytest.raises(PermissionDenied, match="Privileged"):
+        await app.set(DEBUG="true")
+
+
+@with_source
+async def test_push_changes_secrets_of_granted_service_but_reads_no_others(app: Source):
+    await app.grant(GRANT)
+    await app.set(OWN="own-value", VPN="vpn-value")
+    rest = "  vpn: {image: v1, cap_add: [NET_ADMIN], secrets: [v]}\n"
+    rest += "secrets: {v: {environment: VPN}, a: {environment: OWN}, b: {file: key}}"
+    text = compose(CLOCK + ", secrets: [a, b]", rest)
+    await app.deploy(text, {"key": "1"})
+    for key in "23":
+        assert await app.push(text, key=key) == ""
+    assert "VPN" in await app.push(text.replace("OWN", "VPN"), key="3")
+    assert "VPN" in await app.push(text.replace("[a, b]", "[a, b, v]"), key="3")
+    assert app.secrets("web") == {"a": b"own-value", "b": b"3"}
+    with acting_as(TOKEN):
+        assert (await app.listed())["OWN"].value != "own-value"
+
+
+@with_source
+async def test_image_that_a_deployer_has_named_gets_no_grant(app: Source):
+    await app.grant(GRANT)
+    assert await app.push(compose("", image="shop-web")) == ""
+    made = NameChanges(made=(f"docker.io/library/{image_of(app.cluster.service('web').spec)}",))
+    with acting_as(TOKEN):
+        await app.operations.checks.admit_names(made)
+    assert "a deployer tagged" in await app.push(compose(image="shop-web"))
+    with acting_as(app.job):
+        await app.operations.checks.admit_names(made)
+    assert await app.push(compose(image="shop-web")) == ""
+    assert await app.push(compose(image="v2")) == ""
+    with pytest.raises(PermissionDenied, match="a deployer tagged"):
+        await app.deploy(compose("privileged: true", image="shop-web"))
+    assert (await app.rollback(3)).succeeded
+
+
+@with_source
+async def test_push_gives_a_granted_service_a_sidecar(app: Source):
+    await app.grant(GRANT)
+    text = compose(CLOCK, "  side: {image: v1, network_mode: 'service:web'}")
+    assert await app.push(text) == ""
+    assert await app.push(text.replace("v1", "v2")) == ""
+
+
+@with_source
+async def test_grant_during_a_build_applies_and_a_revocation_too(app: Source):
+    for image, field, is_refused in (("v2", "Add", False), ("v3", "Revoke", True)):
+        pushing = app.git.group.create_task(app.push(compose(image=image)))
+        await app.git.until(lambda: app.git.git.building)
+        await app.grant(GRANT, field=field)
+        assert bool(await pushing) is is_refused
+    with pytest.raises(NotFound, match="nothing was revoked"):
+        await app.grant(GRANT, field="Revoke")
+
+
+@with_source
+async def test_each_repository_has_its_own_login_which_only_the_source_stores(app: Source):
+    await app.grant("login r.test/a", Username="ada", Password="hunter22")
+    shown = await app.grant("login r.test/b", Username="bob", Password="hunter22")
+    text = compose("", "  b: {image: r.test/b}\n  c: {image: r.test/a/c}", "r.test/a")
+    assert await app.push(text) == ""
+    services = [app.cluster.service(name) for name in ("web", "b", "c")]
+    logins = [decode_auth(login_of(app.git.memory, app.operations.sealer, s)) for s in services]
+    assert [login and login.username for login in logins] == ["ada", "bob", None]
+    assert not any(service.registry_auth for service in services)
+    assert b"hunter22" not in msgspec.json.encode((shown, app.git.git.jobs))
