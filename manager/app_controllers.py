@@ -4,6 +4,7 @@ from functools import partial
 
 from manager.apps.rollout.controller import Rollouts
 from manager.controller_runner import Context, Controller, Reconcile, Scope
+from manager.pauses import IMAGE_CHECK
 from manager.replicas import may_sleep
 from manager.view import View
 from manager.wiring import ManagerParts
@@ -16,6 +17,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
+from shoal.model.image_checks import DailyImageCheck
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.take_over import PendingTakeOver
@@ -77,6 +79,25 @@ def review_removal(m: ManagerParts, c: Context) -> Reconcile:
     from manager.reviews.removal import ReviewRemoval
 
     return ReviewRemoval(m.operations, c, m.clock, m.env.agents).reconcile
+
+
+def _daily_image_check(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.outdated.daily import DailyCheck
+
+    return DailyCheck(m.operations, c.commit, m.env.ask_agent, m.clock).reconcile
+
+
+DAILY_IMAGE_CHECK = Controller(
+    "daily image check",
+    Scope.LEADER,
+    _daily_image_check,
+    woken_by=(DailyImageCheck,),
+    can_wait=True,
+    retry=Backoff(first=60.0, cap=3600.0),  # each attempt asks the registries
+    needed_if=lambda view: bool(view.all_keyed(DailyImageCheck)),
+    pauses=IMAGE_CHECK.holds,
+    imports=("manager.outdated.daily",),
+)
 
 
 def has_settings(view: View) -> bool:

@@ -221,6 +221,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         needed_if=_has_reboots,
         imports=("manager.reboots.controller",),
     ),
+    app_controllers.DAILY_IMAGE_CHECK,
     *backup_controllers.OF_BACKUPS,
     Controller(
         "canaries",

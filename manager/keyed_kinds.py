@@ -52,6 +52,7 @@ from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
+from shoal.model.image_checks import AppImageChecks, DailyImageCheck
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -165,6 +166,7 @@ KINDS = (
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppImageChecks, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),
@@ -223,6 +225,7 @@ KINDS = (
     Kind(AlertSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(AlertSilence, Owner.CLUSTER, Lifetime.CUSTOM),  # <what it matches>
     Kind(AlertTimers, Owner.CLUSTER, Lifetime.CUSTOM),  # leader
+    Kind(DailyImageCheck, Owner.CLUSTER, Lifetime.CUSTOM),  # daily
     Kind(AccessSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(User, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(DashboardDomain, Owner.CLUSTER, Lifetime.CUSTOM),

@@ -19,6 +19,7 @@ from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_periodic
 from shoal.model.git.reviews import LIFETIME, ReviewApp
 from shoal.model.git.sources import GitSource
+from shoal.model.image_checks import DailyImageCheck
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.reboots import RebootSchedule
@@ -59,6 +60,11 @@ HEARTBEATS = Pause(
     lambda view: (c for c in view.all_keyed(AlertChannel) if c.kind == ChannelKind.HEARTBEAT),
     lambda channel: channel.name,
 )
+IMAGE_CHECK = Pause(
+    "the daily check for outdated images",
+    lambda view: view.all_keyed(DailyImageCheck),
+    lambda daily: daily.id,
+)
 FLOATING_IP = Pause(
     "the floating IP {names}",
     lambda view: view.all_keyed(FloatingIP),
@@ -89,7 +95,13 @@ REVIEW_EXPIRY = Pause(
     lambda review: review.own_name,
 )
 RESTORABLE: tuple[Pause[Any], ...] = (FLOATING_IP, REBOOTS, DNS_ZONES, GIT_SOURCES)
-PAUSES: tuple[Pause[Any], ...] = (CRON_JOBS, HEARTBEATS, *RESTORABLE, REVIEW_EXPIRY)
+PAUSES: tuple[Pause[Any], ...] = (
+    CRON_JOBS,
+    HEARTBEATS,
+    IMAGE_CHECK,
+    *RESTORABLE,
+    REVIEW_EXPIRY,
+)
 
 
 def why_paused(view: View, record: DnsZone | GitSource) -> str:

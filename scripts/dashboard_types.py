@@ -26,6 +26,7 @@ ROOTS = {
     "api.git_sources": ("LogEvent", "SourceRequest", "SourceStatus", "SyncRequest"),
     "api.hosts": ("ContainerList", "HostForecast", "Inventory", "Pruned"),
     "api.new_apps": ("NewApp", "NewAppPreview"),
+    "api.outdated": ("OutdatedReport",),
     "api.reboots": ("RebootPlan", "RebootRequest", "RebootStatus"),
     "api.replicated_volumes": (
         "MoveRequest",

@@ -70,6 +70,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
     router.bind_lazily("mesh", partial(load_mesh, backend))
     router.bind_lazily("observability", partial(load_observability, backend))
+    router.bind_lazily("outdated", partial(load_outdated, backend))
     router.bind_lazily("recovery", partial(load_recovery, backend))
     router.bind_lazily("reviews", partial(load_reviews, backend))
     ContainerHandlers(backend).add_to(router)
@@ -152,6 +153,14 @@ async def load_observability(backend: Backend) -> tuple[object, ...]:
     from manager.api.observability.routes import ObservabilityHandlers
 
     return (ObservabilityHandlers(backend),)
+
+
+async def load_outdated(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that find outdated images."""
+    await import_in_thread("manager.api.outdated")
+    from manager.api.outdated import OutdatedHandlers
+
+    return (OutdatedHandlers(backend),)
 
 
 async def load_recovery(backend: Backend) -> tuple[object, ...]:

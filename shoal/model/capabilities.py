@@ -43,6 +43,7 @@ class Capability(Enum):
     REVIEW_APPS = "0.4", "a review app"
     ROLLING_REBOOT = "0.4", "a rolling reboot"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
+    DAILY_IMAGE_CHECK = "0.5", "a daily check for outdated images"
     DATA_WORK = "0.5", "a rollout that backs up or replaces data"
     GIT_GRANTS = "0.5", "a grant or registry login of a git source"
     IMAGE_FIRST = "0.5", "an update that fetches its image before it stops a task"

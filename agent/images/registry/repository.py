@@ -35,6 +35,7 @@ _MEDIA_TYPES = (
 )
 _ACCEPT = {"Accept": ", ".join(_MEDIA_TYPES)}
 _NOT_FOUND = 404
+_WITHOUT_HEAD = (_NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.NOT_IMPLEMENTED)
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _NEXT_PAGE = re.compile(r'<([^<>]+)>[^<,]*;\s*rel\s*=\s*"?next', re.IGNORECASE)
 _PAGE_SIZE = 1000
@@ -82,7 +83,7 @@ class Repository:
             if _DIGEST.fullmatch(digest := response.headers.get("Docker-Content-Digest", "")):
                 return digest, response.content_type
         except RegistryError as error:
-            if error.status not in (HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.NOT_IMPLEMENTED):
+            if error.status not in _WITHOUT_HEAD:
                 raise
         content = await self.manifest(name)
         documents.parse_manifest(content)  # a proxy's login page has a digest too
@@ -177,32 +178,38 @@ class Repository:
 
     async def tags(self) -> list[str]:
         """Return all tags, in the registry's order. Never returns a part of the list."""
+        path, found = f"{self._path}/tags/list", None
         try:
-            return await self._tag_pages(f"{self._path}/tags/list?n={_PAGE_SIZE}")
+            found = await self._tag_pages(f"{path}?n={_PAGE_SIZE}")
         except RegistryError as error:
             if error.status != HTTPStatus.BAD_REQUEST:  # it may allow only smaller pages
                 raise
-        return await self._tag_pages(f"{self._path}/tags/list")
+        if found is None and (found := await self._tag_pages(path)) is None:
+            raise InvalidArgument("the list of tags is incomplete: its pages repeat")
+        return found
 
-    async def _tag_pages(self, path: str | URL) -> list[str]:
+    async def _tag_pages(self, path: str | URL) -> list[str] | None:
+        """Return the tags of all pages; None if the registry repeats a page."""
         found: dict[str, None] = {}
-        asked: set[str | URL] = set()
-        while path not in asked and len(asked) < _MAX_PAGES and len(found) <= MAX_TAGS:
-            asked.add(path)
+        for _ in range(_MAX_PAGES):
             response, content = await self._send(Request(path=path))
             try:
                 page = msgspec.json.decode(content, type=_Tags).tags or ()
             except (msgspec.MsgspecError, UnicodeDecodeError) as error:
                 raise InvalidArgument(f"invalid list of tags: {error}") from error
+            if page and found.keys() >= set(page):
+                return None
             found |= dict.fromkeys(page)
+            if len(found) > MAX_TAGS:
+                break
             if following := _NEXT_PAGE.search(",".join(response.headers.getall("Link", ()))):
                 path = response.url.join(URL(following[1], encoded=True))
-            elif len(page) == _PAGE_SIZE and len(asked) * _PAGE_SIZE == len(found):
+            elif len(page) == _PAGE_SIZE and "n" in response.url.query:
                 path = response.url.update_query(last=page[-1])  # `Link` is optional
             else:
                 return list(found)
         raise InvalidArgument(
-            f"the list of tags is incomplete: its pages repeat, or it has more than {MAX_TAGS}"
+            f"the list of tags is incomplete: it has more than {MAX_TAGS}"
             f" tags or {_MAX_PAGES} pages"
         )
 

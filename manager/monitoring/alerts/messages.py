@@ -17,6 +17,7 @@ from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
 from shoal.model.spec.cluster import NAME_LABEL
 
+SUMMARY = "summary"
 _LOG_LINES = 10
 _LINE_LENGTH = 300
 _NAME_LENGTH = 64
@@ -51,7 +52,7 @@ class Message(Struct, frozen=True, kw_only=True):
 
     @property
     def subject(self) -> str:
-        word = RESOLVED if self.status == RESOLVED else self.severity
+        word = self.status if self.status in (RESOLVED, SUMMARY) else self.severity
         return f"[{word}] {self.title[:_LINE_LENGTH]}"
 
     @property
@@ -64,10 +65,14 @@ class Message(Struct, frozen=True, kw_only=True):
     def body(self, max_bytes: int) -> str:
         """Return the body, dropping log lines to fit but always keeping the link."""
         ending = f"\n\n{self.link}\nAlert {self.id}, sent by {self._sender}"
-        room, logs = max(0, max_bytes - len(ending.encode())), self.logs
+        room = max(0, max_bytes - len(ending.encode()))
+        return self.details(room).encode()[:room].decode(errors="ignore") + ending
+
+    def details(self, room: int) -> str:
+        logs = self.logs
         while logs and len(self._text(logs).encode()) > room:
             logs = logs[1:]
-        return self._text(logs).encode()[:room].decode(errors="ignore") + ending
+        return self._text(logs)
 
     def _text(self, logs: tuple[str, ...]) -> str:
         since = f"{self.since:%Y-%m-%d %H:%M:%S} UTC"
@@ -104,7 +109,7 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
         advice=tuple(printable(f"{action.label}: {action.command}") for action in actions),
         since=alert.created_at,
         resolved_at=alert.resolved_at,
-        link=f"{_dashboard(view, me)}/#/alerts?id={alert.name}",
+        link=f"{dashboard_url(view, me)}/#/alerts?id={alert.name}",
         cluster=cluster.id if cluster is not None else "",
         cluster_name=printable(name[:_NAME_LENGTH]),
         recovered_at=cluster.forced_at if cluster is not None else None,
@@ -112,7 +117,7 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
     )
 
 
-def _dashboard(view: View, me: NodeID) -> str:
+def dashboard_url(view: View, me: NodeID) -> str:
     access = view.keyed(AccessSettings, SETTINGS_NAME)
     host = next(iter(manager_contacts(view, me, prefer_public=True)), "")
     address = host_and_port(host, access.port if access else DEFAULT_PORT)

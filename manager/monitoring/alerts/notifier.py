@@ -14,7 +14,7 @@ import structlog
 
 from manager.control.operations import Operations
 from manager.controller_runner import Context
-from manager.monitoring.alerts import records
+from manager.monitoring.alerts import records, summaries
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver, Outbox
 from manager.monitoring.alerts.rules import Tracker, settings_of, unknown_causes
@@ -120,9 +120,17 @@ class LeaderAlerts(_Notifier):
         await self._outbox.send(tracker)
         await self._write(records.saving(self._memory, tracker.alerts.values()))
         await self._retire(tracker)
+        await self._send_summary()
         await self._outbox.beat()
         errors, now = self._outbox.errors, self._clock.now()
         await self._write(records.tidying(self._memory, tracker.alerts, errors, now))
+
+    async def _send_summary(self) -> None:
+        due = summaries.due_summary(self._memory, self._operations.me, self._clock.now())
+        if due is not None and self._context.is_active():
+            summary, channels = due
+            reached = await self._outbox.announce(summary, channels)
+            await self._write(summaries.saving_deliveries(self._memory, summary, reached))
 
 
 class LeaderlessAlerts(_Notifier):

@@ -1,6 +1,6 @@
 """Sends due alerts to all channels concurrently, and backs off from failing channels."""
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Container, Iterator
 from datetime import datetime
 
 import structlog
@@ -42,10 +42,22 @@ class Outbox:
         self._deliver = deliver
         self._clock = clock
         self._retries: dict[bytes, tuple[float, Iterator[float]]] = {}
+        self._announced: dict[str, str] = {}
         self._beats: dict[bytes, float] = {}
 
     async def send(self, tracker: Tracker) -> None:
         await run_all(self._send_to(channel, tracker) for channel in self._ready())
+
+    async def announce(self, message: Message, channels: Container[str]) -> set[str]:
+        """Send a message once to each of the channels; return those that have it."""
+
+        async def send(channel: AlertChannel) -> None:
+            is_new = self._announced.get(channel.name) != message.id
+            if is_new and await self._try(channel, message):
+                self._announced[channel.name] = message.id
+
+        await run_all(send(channel) for channel in self._ready() if channel.name in channels)
+        return {name for name, last in self._announced.items() if last == message.id}
 
     async def beat(self) -> None:
         """Call the heartbeat URLs that are due, unless they watch the old cluster."""

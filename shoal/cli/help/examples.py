@@ -33,6 +33,9 @@ shoal run --app shop -e DEBUG=1 web sh
 shoal scale web=3 worker=2
 shoal scale shop/web=3
 shoal open
+shoal outdated
+shoal outdated wiki --json
+shoal outdated --daily on
 shoal history shop
 shoal rollback shop
 shoal rollback shop 7

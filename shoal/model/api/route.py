@@ -23,6 +23,7 @@ Feature = Literal[
     "lifecycle",
     "mesh",
     "observability",
+    "outdated",
     "recovery",
     "replication",
     "review files",

@@ -41,6 +41,16 @@ SERVICE_PROBE = Route(
     "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
 )
 
+# Outdated images
+OUTDATED_LIST = Route(
+    "GET", "/shoal/v1/outdated", VIEWER, stream=True, scope=Scope.HANDLER, feature="outdated"
+)
+OUTDATED_CHECK = Route(
+    "POST", "/shoal/v1/outdated", DEPLOYER, scope=Scope.HANDLER, feature="outdated"
+)
+DAILY_CHECK_ON = Route("PUT", "/shoal/v1/outdated/daily", ADMIN, feature="outdated")
+DAILY_CHECK_OFF = Route("DELETE", "/shoal/v1/outdated/daily", ADMIN, feature="outdated")
+
 # Canary releases
 CANARY_LIST = Route(
     "GET", "/shoal/v1/apps/{app}/canaries", VIEWER, stream=True, feature="lifecycle"

@@ -47,6 +47,7 @@ export const MENU: Record<string, View[]> = {
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
     view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
     view("timeline", "Activity", "clock", () => import("./timeline/TimelinePage")),
+    view("updates", "Updates", "list", () => import("./updates/Updates")),
     view("alerts", "Alerts", "bell", () => import("./alerts/Alerts")),
   ],
   Resources: [

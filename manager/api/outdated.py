@@ -1,0 +1,71 @@
+"""`/shoal/v1/outdated`. Only a POST asks registries."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.apps.plan.node_versions import require_new_managers
+from manager.monitoring.alerts.summaries import summary_channels
+from manager.outdated.check import check_apps, saving
+from manager.outdated.report import image_statuses, main_apps
+from manager.store.keyed_changes import delete, edit
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_sees
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.outdated import CheckRequest, OutdatedReport
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Change, Group
+from shoal.model.errors import NotFound
+from shoal.model.image_checks import DAILY, DailyImageCheck
+
+
+class OutdatedHandlers:
+    """Each handler answers with the stored results of the caller's apps."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._view = backend.operations.memory
+
+    @handles(shoal_routes.OUTDATED_LIST)
+    async def last(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return call.json(self._report(self._apps(call.text("app"))))
+
+    @handles(shoal_routes.OUTDATED_CHECK)
+    async def check(self, call: Call) -> web.StreamResponse:
+        request, operations = await call.body(CheckRequest), await self._backend.read(call)
+        apps, now = self._apps(request.app), self._backend.clock.now()
+        checks = await check_apps(
+            operations, self._backend.ask_agent, apps, fresh=request.no_cache
+        )
+        await self._write(lambda: saving(self._view, checks, now))
+        return call.json(self._report(apps))
+
+    @handles(shoal_routes.DAILY_CHECK_ON)
+    async def turn_on(self, call: Call) -> web.StreamResponse:
+        view, backend = self._view, self._backend
+        await require_new_managers(view, backend.ask_agent, Capability.DAILY_IMAGE_CHECK)
+        await self._write(lambda: edit(view, DailyImageCheck, DAILY, backend.clock.now()))
+        return call.json(self._report(self._apps("")))
+
+    @handles(shoal_routes.DAILY_CHECK_OFF)
+    async def turn_off(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: delete(self._view, DailyImageCheck, DAILY))
+        return call.json(self._report(self._apps("")))
+
+    def _apps(self, app: str) -> list[str]:
+        if app and not (caller_sees(app) and self._view.services_of_app(app)):
+            raise NotFound(f"app {app} not found: `shoal ps` lists the apps")
+        return [app] if app else list(filter(caller_sees, main_apps(self._view)))
+
+    def _report(self, apps: Sequence[str]) -> OutdatedReport:
+        return OutdatedReport(
+            images=tuple(image_statuses(self._view, apps)),
+            daily=self._view.keyed(DailyImageCheck, DAILY) is not None,
+            has_channel=bool(summary_channels(self._view)),
+        )
+
+    async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:
+        await self._backend.operations.writer.write(lambda: (Group(tuple(decide())), None))

@@ -1,0 +1,23 @@
+// Generated from shoal.model.api.outdated by `make dashboard`.
+
+export interface OutdatedReport {
+  Images: ImageStatus[];
+  Daily: boolean;
+  HasChannel: boolean;
+}
+
+export interface ImageStatus {
+  App: string;
+  Service: string;
+  Image: string;
+  State: "outdated" | "unknown" | "up to date" | "skipped";
+  Digest: string;
+  RegistryDigest: string;
+  TagMoved: boolean;
+  NewestInMajor: string;
+  Newest: string;
+  Note: string;
+  Error: string;
+  CheckedAt: string | null;
+  TagsListedAt: string | null;
+}

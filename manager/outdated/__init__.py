@@ -1,0 +1,1 @@
+"""Finds the outdated images of apps. See docs/design/outdated.md."""

@@ -1,0 +1,63 @@
+"""Compares the stored checks with what the apps run now. Pure."""
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from manager.apps.records.versions import current_specs
+from manager.view import View, is_review_app
+from shoal.model.api.outdated import ImageState, ImageStatus
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import image_of
+from shoal.model.image_checks import AppImageChecks, ImageCheck
+
+_NOT_CHECKED = "not checked yet"
+
+
+def main_apps(view: View) -> list[str]:
+    """Return all apps but review apps, which would repeat the images of their app."""
+    apps = {app_of(service.spec.labels) for service in view.services()}
+    return sorted(app for app in apps if app and not is_review_app(view, app))
+
+
+def image_statuses(view: View, apps: Iterable[str]) -> Iterator[ImageStatus]:
+    for app in apps:
+        stored = view.keyed(AppImageChecks, app)
+        for name, spec in sorted(current_specs(view, app).items()):
+            image = image_of(spec)
+            known = _still_true(stored.services.get(name), image) if stored else None
+            check = known or ImageCheck(image=image, error=_NOT_CHECKED)
+            yield ImageStatus(
+                app=app,
+                service=short_name(spec),
+                image=image.partition("@")[0],
+                state=_state(check),
+                digest=image.partition("@")[2],
+                registry_digest=check.present,
+                tag_moved=check.has_moved,
+                newest_in_major=check.in_major,
+                newest=check.newest,
+                note=check.note,
+                error=check.error,
+                checked_at=stored.checked_at if stored and known else None,
+                tags_listed_at=check.listed_at,
+            )
+
+
+def _still_true(check: ImageCheck | None, image: str) -> ImageCheck | None:
+    """Return what a check says about the image that its service has now."""
+    tag, _, digest = image.partition("@")
+    if check is None or check.image.partition("@")[0] != tag:
+        return None
+    if check.image == image or check.is_skipped:
+        return check
+    is_updated = check.has_moved and digest == check.present
+    return replace(check, has_moved=False) if is_updated else None
+
+
+def _state(check: ImageCheck) -> ImageState:
+    if check.is_skipped:
+        return ImageState.SKIPPED
+    if check.has_moved or check.newest:
+        return ImageState.OUTDATED
+    return ImageState.UNKNOWN if check.error else ImageState.CURRENT
