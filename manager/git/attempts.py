@@ -83,18 +83,19 @@ def _by_rollout(
         return replace(branch, state=state, message=message, ended=now, failures=0, deployed=0)
     if result is None:
         return branch
-    if not result.succeeded and _was_stopped_during(view, newest):
+    if not result.succeeded and _was_stopped_during(view, newest, rollout):
         return queued(branch, ids.new())
     if job is not None and job.result is None:  # it still writes the end of the log
         return branch
     return _by_job(branch, _as_result(result, rollout), now)
 
 
-def _was_stopped_during(view: View, rollout: AppRollout) -> bool:
-    """Whether a service is stopped, and was so by the rollout's last write."""
-    stopped = (s for s in view.services_of_app(rollout.app) if is_stopped(view, s))
-    stops = (view.keyed(ServiceStop, service.id) for service in stopped)
-    return any(stop is not None and stop.version <= rollout.version for stop in stops)
+def _was_stopped_during(view: View, newest: AppRollout, own: AppRollout | None) -> bool:
+    """Whether a service was stopped between the rollout's beginning and its last write."""
+    before = own.stopped if own is not None else ()
+    stopped = (s for s in view.services_of_app(newest.app) if is_stopped(view, s))
+    stops = (view.keyed(ServiceStop, s.id) for s in stopped if s.spec.name not in before)
+    return any(stop is not None and stop.version <= newest.version for stop in stops)
 
 
 def _as_result(result: RolloutResult, rollout: AppRollout | None) -> GitResult:

@@ -4,12 +4,13 @@ A pass returns at most one group for each record, and the next pass follows its 
 """
 
 from collections.abc import Iterator, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import obstacle
 from manager.apps.records.versions import running_rollout
+from manager.git.app_starts import may_be_starting
 from manager.git.attempts import Progress, advanced
 from manager.git.branches import (
     UNFINISHED,
@@ -41,6 +42,7 @@ from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout
 
 _NAMED = 5
+_RECHECK = timedelta(seconds=1)
 
 
 def decide(
@@ -185,7 +187,7 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
     if not branch.is_review and branch.branch != source.branch:
         return None
     if branch.state == BranchState.QUEUED:
-        return now
+        return now + _RECHECK if may_be_starting(view, branch, now) else now
     if branch.state == BranchState.RETRYING:
         return retry_due(branch.ended, branch.failures, now)
     if branch.is_review or not (source.refresh and branch.deployed):

@@ -77,6 +77,7 @@ def _released(state: AppState, intent: Deploy | Edit) -> AppState:
     services = intent.app.services
     sources = {name: one.source for name, one in state.release.items()} | dict(intent.sources)
     specs = {name: one.service for name, one in state.release.items()} | dict(services)
+    starts = isinstance(intent, Deploy) and not intent.is_from_git
     return replace(
         state,
         release={
@@ -86,7 +87,7 @@ def _released(state: AppState, intent: Deploy | Edit) -> AppState:
         },
         files=intent.files if isinstance(intent, Deploy) else intent.files or state.files,
         scale={name: spec for name, spec in state.scale.items() if name not in services},
-        stopped=state.stopped.difference(services if isinstance(intent, Deploy) else ()),
+        stopped=state.stopped.difference(services if starts else ()),
     )
 
 

@@ -44,7 +44,7 @@ from manager.apps.plan.privileges import (
 )
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
-from manager.apps.plan.stop_notices import stop_notices
+from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
@@ -175,6 +175,7 @@ class Pipeline:
             files = state.sources.files(), target.deploy.files
             stored = state.settings.stored.variables
             risks += tuple(checkout_risks(target.app.name, *files, stored, plan.services))
+            risks += tuple(stopped_job_risks(view, plan))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),

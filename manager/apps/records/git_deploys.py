@@ -2,15 +2,11 @@
 
 from manager.apps.records.versions import followed_version, running_rollout
 from manager.view import View, is_stopped
-from shoal.model.apps.versions import short_name
 from shoal.model.audit import Caller
 from shoal.model.errors import Unavailable
-from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.volume_backups import AppRestore
-
-_NAMED = 5
 
 
 def is_from_git(caller: Caller) -> bool:
@@ -49,14 +45,16 @@ def obstacle(view: View, branch: GitBranch) -> str:
     if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
         return f"{app} is being restored, and gets the commit afterwards"
     services = view.services_of_app(app)
-    if stopped := [short_name(s.spec) for s in services if is_stopped(view, s)]:
-        part = f" in part ({first_names(stopped, _NAMED)})" * (len(stopped) < len(services))
-        return f"{app} is stopped{part}, and gets the commit after `shoal app start {app}`"
+    stopped = {service.spec.name for service in services if is_stopped(view, service)}
+    if services and len(stopped) == len(services):
+        return f"{app} is stopped, and gets the commit after `shoal app start {app}`"
     if rollout is not None and any(step.holds for step in rollout.services.values()):
         return (
             f"version {rollout.app_version} of {app} is held as a canary or preview: the commit"
             f" follows after `shoal promote {app}` or `shoal abort {app}`"
         )
+    if rollout is not None and rollout.starts and not stopped.isdisjoint(rollout.stopped):
+        return f"a deploy or rollback is starting {app}, which gets the commit afterwards"
     return ""
 
 

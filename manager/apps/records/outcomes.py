@@ -95,7 +95,8 @@ def with_verdict(
         if has_failed and (state is VersionState.DEPLOYED or newest > version.number):
             return history.with_ledger(attempt=Attempt(newest, FAILED))
         return history.with_ledger(attempt=None)
-    if not rollout.starts:
+    is_deploy = any(step.resets_edits for step in rollout.services.values())
+    if not (rollout.starts or is_deploy):
         return history
     if has_failed:
         return history.with_attempt(FAILED)

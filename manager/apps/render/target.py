@@ -86,3 +86,8 @@ class Target(Struct, frozen=True, kw_only=True):
     def amends(self) -> bool:
         """Whether it changes the running specs. A deploy or rollback replaces them."""
         return not isinstance(self.intent, Deploy | Rollback)
+
+    @property
+    def starts(self) -> bool:
+        """Whether it starts stopped services. Only a user's deploy or rollback does."""
+        return not (self.amends or self.intent.is_from_git)

@@ -36,6 +36,8 @@ def new_rollout(
     services, intent = view.services_of_app(app), target.intent
     served = services if proxy_service(view) else ()
     stopped = [s.spec.name for s in services if is_stopped(view, s)]
+    # If nothing is stopped, a user's equal deploy can follow the rollout of a commit.
+    starts = target.starts if stopped else not target.amends
     logins = Logins(
         new={step.spec.name: step.credentials for step in plan.services},
         old={
@@ -57,7 +59,7 @@ def new_rollout(
         services={step.spec.name: _stored(step, target, plan) for step in plan.services},
         sealed=seal_logins(sealer, app, logins),
         canary=intent.canary,
-        starts=not (target.amends or isinstance(intent, Restore)),
+        starts=starts and not isinstance(intent, Restore),
         stopped=tuple(sorted(intent.stopped if isinstance(intent, Restore) else stopped)),
         is_rollback=intent.is_rollback if isinstance(intent, Fix) else bool(target.restores),
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),

@@ -34,6 +34,7 @@ class RiskKind(StrEnum):
     DOMAIN_LOST = "domain-lost"
     LIVE_BEFORE_PROMOTION = "live-before-promotion"
     VARIABLE_REVEALED = "variable-revealed"
+    JOB_STOPPED = "job-stopped"
     DRAIN = "drain"
 
 

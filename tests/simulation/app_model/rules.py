@@ -45,11 +45,13 @@ class App(State):
 
     # Commands that change the release
 
-    def deploy(self, images: Mapping[str, str], replicas: int, canary: str) -> None:
+    def deploy(
+        self, images: Mapping[str, str], replicas: int, canary: str, *, starts: bool = True
+    ) -> None:
         specs = {s: self._with_pending(s)._replace(image=images[s]) for s in SERVICES}
         if replicas:
             specs = {s: spec._replace(replicas=replicas) for s, spec in specs.items()}
-        if not self._begin("deploy", specs, canary):
+        if not self._begin("deploy", specs, canary, starts=starts):
             self._store_history()
             self.attempt = "failed"
 
@@ -60,13 +62,16 @@ class App(State):
     def events(self) -> Iterator[tuple]:
         """The newest commit is deployed once, but waits for a start and for a hold's end."""
         yield from super().events()
-        if self.pushed and not self.stopped and self.canary not in HOLDS:
+        waits = self.stopped == set(SERVICES) or (self.stopped and self.starts)
+        if self.pushed and not waits and self.canary not in HOLDS:
             yield (App._deploy_commit,)
 
     def _deploy_commit(self) -> None:
         release, self.pushed = self.pushed, ()
         if release != self.tried:  # otherwise the commit does not touch the app
-            self.deploy(dict(zip(SERVICES, release, strict=True)), 0, "auto")
+            self.deploy(
+                dict(zip(SERVICES, release, strict=True)), 0, "auto", starts=not self.stopped
+            )
             self.from_git = self.tried = release
 
     def edit(self, service: str, image: str, canary: str) -> None:

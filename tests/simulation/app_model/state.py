@@ -63,6 +63,7 @@ class State:
         self.tried: Release = ()  # the last commit that has a result, or is getting one
 
         self.steps: dict[str, Step] = {}
+        self.starts = False  # whether the rollout starts stopped services
         self.number = 0  # of the rollout's version; 0 if it has none
         self.command = self.canary = ""
         self.has_crash = False  # a task has failed the last rollout
@@ -190,14 +191,16 @@ class State:
     def _runs_well(self, version: Version) -> bool:
         return version.has(self.specs) and version.has(self.last_good)
 
-    def _plan(self, command: str, specs: Specs, restored: Version | None) -> int:
+    def _plan(
+        self, command: str, specs: Specs, restored: Version | None, *, starts: bool
+    ) -> int:
         """Give a command its version, and return the number; 0 if it needs none."""
         planned, last, behind = (
             self.specs | specs,
             self.versions[-1],
             self.versions.behind(self.specs),
         )
-        stopped = NONE if command in RELEASING else self.stopped
+        stopped = NONE if starts else self.stopped
         changes = any(self._changes(service, spec) for service, spec in specs.items())
         unproven = self._unproven(
             {s: planned[s] for s in SERVICES if s in stopped or s not in specs}
@@ -316,22 +319,29 @@ class State:
         self._fail_step("web", is_blamed=True)
 
     def _begin(
-        self, command: str, specs: Specs, canary: str, restored: Version | None = None
+        self,
+        command: str,
+        specs: Specs,
+        canary: str,
+        restored: Version | None = None,
+        *,
+        starts: bool = True,
     ) -> bool:
         if canary in HOLDS and not ("web" in specs and self._gets_canary(specs["web"])):
             self.is_refused = True
             return False
         self._store_history()
-        number = self._plan(command, specs, restored)
+        starts = starts and command in RELEASING
+        number = self._plan(command, specs, restored, starts=starts)
         if (
             number == self.number != 0
             and specs.keys() <= self.steps.keys()
             and self.canary in ((canary, "auto") if command == "rollback" else (canary,))
-            and (self.command in RELEASING or command not in RELEASING)
+            and (self.starts or not starts)
         ):
             return True  # it follows the running rollout
         self.steps = {s: Step(spec, not self._changes(s, spec)) for s, spec in specs.items()}
-        self.number, self.command, self.canary = number, command, canary
+        self.number, self.command, self.canary, self.starts = number, command, canary, starts
         self.from_git, self.has_crash, self.verdict = (), False, "running"
         return True
 
@@ -371,7 +381,7 @@ class State:
                     self._store_history()
                 self._write(service, step.spec, self.number)
                 self._follow_overtaken()
-            if self.command in RELEASING:
+            if self.starts:
                 self.start(service)
 
     def _write(self, service: str, spec: Spec, number: int) -> None:
@@ -503,7 +513,7 @@ class State:
     def _end(self, verdict: str) -> None:
         self.steps, self.number, self.verdict = {}, 0, verdict
         self.command = self.canary = ""
-        self.from_git = ()
+        self.from_git, self.starts = (), False
 
     def _phase(self, service: str) -> str:
         return self.steps[service].phase if service in self.steps else ""
