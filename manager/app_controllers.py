@@ -4,14 +4,16 @@ from functools import partial
 
 from manager.apps.rollout.controller import Rollouts
 from manager.controller_runner import Context, Controller, Reconcile, Scope
-from manager.pauses import IMAGE_CHECK
+from manager.pauses import IMAGE_CHECK, SCHEDULED_UPDATES
 from manager.replicas import may_sleep
 from manager.view import View
 from manager.wiring import ManagerParts
 from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event, Group
@@ -128,6 +130,26 @@ def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
     return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile_for_old_leader
 
 
+def has_scheduled_updates(view: View) -> bool:
+    return bool(view.all_keyed(ScheduledUpdates)) or any(SCHEDULED_UPDATES.subjects(view))
+
+
+def scheduled_updates(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.scheduled_updates.controller import ScheduledUpdater
+
+    return ScheduledUpdater(m.operations, m.clock, c, m.env.ask_agent).reconcile
+
+
+OF_UPDATES: Controller[ManagerParts] = Controller(
+    "scheduled updates",
+    Scope.LEADER,
+    scheduled_updates,
+    woken_by=(Service, ServiceStop, SpecJournal, AppRollout, AppRestore, ScheduledUpdates),
+    batch_seconds=1.0,
+    needed_if=has_scheduled_updates,
+    pauses=SCHEDULED_UPDATES.holds,
+    imports=("manager.scheduled_updates.controller",),
+)
 OF_GIT: tuple[Controller[ManagerParts], ...] = (
     Controller(
         "git sources",

@@ -204,6 +204,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     ),
     Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
     *app_controllers.OF_GIT,
+    app_controllers.OF_UPDATES,
     Controller(
         "withheld settings",
         Scope.LEADER,

@@ -41,6 +41,7 @@ from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
@@ -167,6 +168,7 @@ KINDS = (
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageChecks, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(ScheduledUpdates, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),

@@ -12,9 +12,10 @@ from typing import Any, Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.view import View, awaits_take_over
+from manager.view import View, awaits_take_over, is_review_app
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
+from shoal.model.apps.journal import journal_app
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_periodic
 from shoal.model.git.reviews import LIFETIME, ReviewApp
@@ -23,6 +24,7 @@ from shoal.model.image_checks import DailyImageCheck
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.reboots import RebootSchedule
+from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
 T = TypeVar("T")
@@ -53,6 +55,16 @@ class Pause(Struct, Generic[T], frozen=True):
 CRON_JOBS = Pause(
     "cron job{s} {names}",
     lambda view: (service for service in view.services() if is_periodic(service.spec)),
+    lambda service: service.spec.name,
+)
+SCHEDULED_UPDATES = Pause(
+    "scheduled update{s} of {names}",
+    lambda view: (
+        service
+        for service in view.services()
+        if UPDATE_SCHEDULE in service.spec.labels
+        if (app := journal_app(service)) and not is_review_app(view, app)
+    ),
     lambda service: service.spec.name,
 )
 HEARTBEATS = Pause(
@@ -97,6 +109,7 @@ REVIEW_EXPIRY = Pause(
 RESTORABLE: tuple[Pause[Any], ...] = (FLOATING_IP, REBOOTS, DNS_ZONES, GIT_SOURCES)
 PAUSES: tuple[Pause[Any], ...] = (
     CRON_JOBS,
+    SCHEDULED_UPDATES,
     HEARTBEATS,
     IMAGE_CHECK,
     *RESTORABLE,

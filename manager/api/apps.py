@@ -37,7 +37,9 @@ from shoal.model.api.apps import (
     ApiVersions,
     DeployEvent,
     DeployRequest,
+    Plan,
     RollbackRequest,
+    UpdateRequest,
     Verdict,
 )
 from shoal.model.api.hosts import InventoryItem
@@ -68,7 +70,9 @@ class AppHandlers:
     async def _deployer(self) -> "Deployer":
         """Import the deployer on first use; its code takes a megabyte of memory."""
         await import_in_thread(
-            "manager.apps.commands.deployer", "manager.apps.commands.request_check"
+            "manager.apps.commands.deployer",
+            "manager.apps.commands.image_update",
+            "manager.apps.commands.request_check",
         )
         from manager.apps.commands.deployer import Deployer
 
@@ -170,6 +174,44 @@ class AppHandlers:
         check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
         verify = partial(check.send_verified, timeout=request.timeout)
         return await roll_out(call, rollout, intent.app.notices, verify)
+
+    @handles(shoal_routes.APP_PLAN_UPDATE)
+    async def plan_update(self, call: Call) -> web.StreamResponse:
+        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
+        from manager.apps.commands.image_update import unchanged_summary, update_intent
+
+        request = await call.body(UpdateRequest)
+        intent = await update_intent(backend.operations, backend.ask_agent, app, request)
+        if intent.app.services:
+            return call.json(await deployer.dry_run(intent))
+        summary = unchanged_summary(backend.operations, intent)
+        return call.json(Plan(notices=(*intent.app.notices, summary)))
+
+    @handles(shoal_routes.APP_UPDATE)
+    async def update(self, call: Call) -> web.StreamResponse:
+        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
+        from manager.apps.commands.deployer import UnconfirmedRisks
+        from manager.apps.commands.image_update import unchanged_verdict, update_intent
+
+        request = await call.body(UpdateRequest)
+        if follower := await deployer.repeated(app, request.request_id):
+            return await roll_out(call, follower, ())
+        try:
+            async with _noting_refusal(deployer, app):
+                intent = await update_intent(
+                    backend.operations, backend.ask_agent, app, request
+                )
+                if intent.app.services:
+                    follower = await deployer.begin(intent, request.timeout)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
+        if follower is not None:
+            return await roll_out(call, follower, intent.app.notices)
+        stream = await call.stream("application/json")
+        for notice in intent.app.notices:
+            await stream.json(DeployEvent(notice=notice))
+        await stream.json(DeployEvent(verdict=unchanged_verdict(backend.operations, intent)))
+        return stream.response
 
     @handles(shoal_routes.APP_MARK_FAILED)
     async def mark_failed(self, call: Call) -> web.StreamResponse:

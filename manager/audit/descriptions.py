@@ -38,6 +38,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
+from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
@@ -112,6 +113,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
+    ScheduledUpdates,
     *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""

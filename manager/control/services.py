@@ -19,6 +19,7 @@ from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
 from manager.ingress.domain_ownership import check_routes
 from manager.orchestration.orchestrator.cron_jobs import check_schedule
+from manager.orchestration.orchestrator.refresh_schedules import check_update_schedule
 from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.sidecars import owner_cycle
 from manager.store.codec import encode
@@ -216,6 +217,7 @@ def changed_service(
 def _check_spec(spec: ServiceSpec, now: datetime) -> None:
     check_service(spec)
     check_schedule(spec, now)
+    check_update_schedule(spec, now)
 
 
 def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:

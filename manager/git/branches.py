@@ -7,11 +7,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
+from manager.apps.records.version_notes import note_of
 from manager.store.keyed_changes import delete
 from manager.view import View
 from shoal.model.api.git_sources import RUNNING, BranchState
 from shoal.model.apps.records import Commit
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.versions import UPDATES, AppVersion
 from shoal.model.changes import Change, Delete
 from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
@@ -79,12 +80,24 @@ def deletion(view: View, branch: GitBranch) -> tuple[Change, ...]:
     return Delete(branch), *delete(view, GitLog, branch.app)
 
 
+def _deployed_commit(view: View, branch: GitBranch, own: AppVersion | None) -> str:
+    """A commit that changed nothing has the version of an earlier one."""
+    note = note_of(view, own) if own is not None else None
+    return note.commit.id if note and note.commit else branch.commit.id
+
+
 def successor(view: View, branch: GitBranch) -> AppVersion | None:
     """Return the rollback or other release that runs in place of the deployed commit."""
     history = read_history(view, branch.app)
     if not (branch.deployed and history.versions):
         return None
-    own = history.numbered(branch.deployed)
+    own, last = history.numbered(branch.deployed), history.last_release_change()
+    if any(v.source in UPDATES and v.number > branch.deployed for v in history.versions):
+        note = note_of(view, last) if last.source in UPDATES else None
+        if note and note.commit and note.commit.id == _deployed_commit(view, branch, own):
+            return None  # the commit runs, with newer images
+        if last.restores:  # a refresh would bring the update back
+            return last
     # Numbers begin anew after a removal.
     if own is None or own.created_at > (branch.ended or branch.updated_at):
         return history.last_release_change()

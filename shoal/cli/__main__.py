@@ -44,6 +44,9 @@ GROUPS = {
         Verb("scale", "shoal.cli.apps.scale", "change the number of replicas of services"),
         Verb("open", "shoal.cli.apps.open_app", "open an app in the browser"),
         Verb("outdated", "shoal.cli.apps.outdated", "show newer images for the apps"),
+        Verb(
+            "update", "shoal.cli.apps.update", "update an app to the newest images of its tags"
+        ),
         Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
         Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
         Verb(

@@ -47,6 +47,7 @@ class Capability(Enum):
     DATA_WORK = "0.5", "a rollout that backs up or replaces data"
     GIT_GRANTS = "0.5", "a grant or registry login of a git source"
     IMAGE_FIRST = "0.5", "an update that fetches its image before it stops a task"
+    IMAGE_UPDATES = "0.5", "updating to moved image tags"
     MEMBER_HEALTH = "0.5", "keeping an unhealthy member of a cluster"
     REBOOT_CHECK = "0.5", "a reboot that waits for apt"
 

@@ -23,6 +23,7 @@ from shoal.model.spec.network import is_alias
 
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"
+UPDATE_SCHEDULE = "shoal.update.schedule"
 OVERLAP = "shoal.update.overlap"
 """Label that lets an old and a new task use the service's volumes at the same time."""
 LOCAL_ONLY = "shoal.ingress.local-only"
@@ -200,6 +201,7 @@ OF_SERVICES: Mapping[str, Check] = {
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _duration_correction,
+    UPDATE_SCHEDULE: _schedule_correction,
     OVERLAP: _bool_correction,
     BACKUP_EXCLUDE: _exclusions_correction,
     ABANDON_VOLUMES: _hosts_correction,

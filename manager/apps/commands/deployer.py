@@ -22,9 +22,11 @@ from manager.apps.intents.kinds import (
     Intent,
     Rollback,
     Scale,
+    UpdateImages,
 )
 from manager.apps.intents.rollback import rollback_intent
 from manager.apps.intents.scale import scale_intent
+from manager.apps.intents.update import check_update
 from manager.apps.plan.canary.planning import automatic_notices
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
@@ -351,6 +353,8 @@ class Deployer:
         if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
         (check_no_swap if target.intent.swap else check_unlocked)(self._memory, target.app.name)
+        if isinstance(target.intent, UpdateImages):
+            check_update(self._memory, target.intent)
         is_of_settings = isinstance(target.intent, ChangeValues | ChangeDomains)
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)
@@ -372,7 +376,7 @@ class Deployer:
             wanted = replace(wanted, timeout=patience)
             changes += recording(self._operations, wanted, plan.work, is_new_version=is_new)
             changes += target.intent.swap.change(self._memory) if target.intent.swap else ()
-        if is_all and isinstance(target.intent, Edit | Scale):
+        if is_all and target.is_manual_edit:
             edits = (step.spec_change for step in plan.services)
             changes += recording_edits(
                 self._memory, target.app.name, edits, current_caller(), now

@@ -20,7 +20,7 @@ _MAX_REPEATS = 3
 _OWN_PREFIX = "x-shoal"
 _INTEGER = re.compile(r"[-+]?\d{1,18}", re.ASCII)
 _DECIMAL = re.compile(r"(\d{1,9}(\.\d*)?|\.\d+)(e-?\d{1,2})?", re.ASCII)
-_BOOLEANS = {
+BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "y"), True),
     **dict.fromkeys(("false", "no", "off", "n"), False),
 }
@@ -121,9 +121,9 @@ class Element:
 
     def flag(self) -> bool:
         word = self.text().lower()
-        if word and word not in _BOOLEANS:
+        if word and word not in BOOLEANS:
             self._refuse_type("true or false")
-        return _BOOLEANS.get(word, False)
+        return BOOLEANS.get(word, False)
 
     def integer(self) -> int | None:
         return self._number(_parse_integer, "a whole number")

@@ -28,7 +28,7 @@ from shoal.model.defaults import is_job
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.shoal_labels import ALIASES, OVERLAP
+from shoal.model.shoal_labels import ALIASES, OVERLAP, UPDATE_SCHEDULE
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import EndpointSpec, ServiceSpec
@@ -122,6 +122,7 @@ def convert_service(
     )
     _note_deploy_section(deploy, spec)
     note_shared_data(service, spec)
+    _note_unused_schedule(service, spec)
     return ConvertedService(
         spec,
         mounts.configs,
@@ -143,6 +144,16 @@ def _note_deploy_section(deploy: Element, spec: ServiceSpec) -> None:
         )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.sentence)
+
+
+def _note_unused_schedule(service: Element, spec: ServiceSpec) -> None:
+    if UPDATE_SCHEDULE not in spec.labels:
+        return
+    label, policy = service["deploy"]["labels"][UPDATE_SCHEDULE], service["pull_policy"].text()
+    if service["build"].is_given or "@" in service["image"].text():
+        label.notice("has no effect: an image with build or a digest follows no tag")
+    elif policy in ("missing", "if_not_present", "never"):
+        label.notice(f"has no effect with pull_policy: {policy}")
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

@@ -12,6 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 from typing_extensions import override
 
+from manager.apps.compose.element import BOOLEANS
 from manager.apps.files.stored_project import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader
 from manager.apps.records.service_source import DeployedProject, ServiceSource
 from shoal.common.compose.file_reader import FileReader
@@ -32,11 +33,12 @@ Names = frozenset[str]
 
 
 class ImageKeys(Struct, frozen=True):
-    """What a service's files say about its image. `is_built` is None without the files."""
+    """What a service's files mean for an update. `is_built` is None without the files."""
 
     is_built: bool | None = None
     pull_policy: str = ""
     has_platform: bool = False
+    restarts_with: Names = frozenset()
 
 
 class Uses(Struct, frozen=True, kw_only=True):
@@ -192,12 +194,22 @@ class _Tracer(SettingsReader):
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
             deploy_keys=frozenset(service.get("deploy") or ()),
-            image=ImageKeys(
-                "build" in service,
-                service.get("pull_policy") or "",
-                bool(service.get("platform")),
-            ),
+            image=_image_keys(service),
         )
+
+
+def _image_keys(service: Mapping[str, Any]) -> ImageKeys:
+    waits = definitions(service, "depends_on").items()
+    return ImageKeys(
+        is_built="build" in service,
+        pull_policy=service.get("pull_policy") or "",
+        has_platform=bool(service.get("platform")),
+        restarts_with=frozenset(
+            service_key(key)
+            for key, wait in waits
+            if BOOLEANS.get(str(wait.get("restart")).lower())
+        ),
+    )
 
 
 def _trace(section: str, entry: Mapping[str, Any]) -> dict[str, Any]:

@@ -130,6 +130,19 @@ class Fix(Edit, frozen=True, kw_only=True):
     is_rollback: bool = False
 
 
+class UpdateImages(Fix, frozen=True, kw_only=True):
+    """The present digests of some tags. It follows `depends_on`, and is no manual edit.
+
+    Attributes:
+        checked: the services whose tags were looked up.
+        skipped: those that a schedule leaves out, because an image failed or was rolled back.
+    """
+
+    is_scheduled: bool = False
+    checked: frozenset[str] = frozenset()
+    skipped: frozenset[str] = frozenset()
+
+
 class Rollback(_Request, frozen=True, kw_only=True):
     """The release of an earlier version. `is_default`: the user gave no number."""
 

@@ -17,7 +17,7 @@ from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ErrorCode, FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
-from shoal.model.shoal_labels import OVERLAP, is_on
+from shoal.model.shoal_labels import OVERLAP, UPDATE_SCHEDULE, is_on
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
@@ -48,6 +48,7 @@ FEATURES = (
     Feature(Capability.ENDPOINT_OPTIONS, has_endpoint_options),
     Feature(Capability.BIND_VOLUMES, has_bind_volume, needs_answer=True),
     Feature(Capability.IMAGE_MOUNTS, mounts_image),
+    Feature(Capability.IMAGE_UPDATES, lambda spec: UPDATE_SCHEDULE in spec.labels),
     Feature(Capability.TLS_PORTS, lambda spec: TLS_PORT_LABEL in spec.labels),
 )
 

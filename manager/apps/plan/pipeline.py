@@ -25,8 +25,10 @@ from manager.apps.intents.kinds import (
     Restore,
     Rollback,
     Scale,
+    UpdateImages,
 )
 from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
+from manager.apps.intents.update import check_update
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
@@ -149,6 +151,8 @@ class Pipeline:
         history = history_to_store(view, self._operations, intent.app.name, now)
         if not (history.live or isinstance(intent, Deploy | Rollback)):
             raise missing_app(view, history.app)
+        if isinstance(intent, UpdateImages):
+            check_update(view, intent)
         if isinstance(intent, Fix):
             check_fix(view, intent)
         changes: Sequence[Change] = ()

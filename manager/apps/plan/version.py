@@ -14,6 +14,7 @@ from manager.apps.intents.kinds import (
     Intent,
     Rollback,
     Scale,
+    UpdateImages,
 )
 from manager.apps.records.history import History
 from manager.apps.records.journal_outcomes import settled_state, unproven_services
@@ -32,7 +33,15 @@ from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
-from shoal.model.apps.versions import EDIT, SHOAL_DEPLOY, SHOAL_DOMAIN, AppVersion, VersionState
+from shoal.model.apps.versions import (
+    EDIT,
+    SCHEDULED_UPDATE,
+    SHOAL_DEPLOY,
+    SHOAL_DOMAIN,
+    SHOAL_UPDATE,
+    AppVersion,
+    VersionState,
+)
 from shoal.model.defaults import Mode, job_schedule, mode_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.rollouts import AppRollout
@@ -193,6 +202,8 @@ def _source_of(intent: Intent) -> str:
             return intent.command
         case ChangeDomains():
             return SHOAL_DOMAIN
+        case UpdateImages():
+            return SCHEDULED_UPDATE if intent.is_scheduled else SHOAL_UPDATE
         case _:
             return SHOAL_DEPLOY if isinstance(intent, Deploy) else EDIT
 

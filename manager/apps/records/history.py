@@ -13,7 +13,14 @@ from msgspec.structs import replace
 from shoal.model.apps.journal import Outcome, SpecEntry, Writer
 from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
-from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
+from shoal.model.apps.versions import (
+    EDIT,
+    ENGINE_API,
+    SHOAL_DEPLOY,
+    UPDATES,
+    AppVersion,
+    VersionState,
+)
 from shoal.model.defaults import job_schedule
 from shoal.model.spec.service import ServiceSpec
 
@@ -163,7 +170,7 @@ class History(Struct, frozen=True, kw_only=True):
         def is_hotfix(version: AppVersion) -> bool:
             # Before 0.4, which added `values`, a failed deploy's remains became a client's.
             is_of_client = version.source == ENGINE_API and bool(self.facts(version).values)
-            return is_of_client or version.source == EDIT or bool(version.restores)
+            return is_of_client or version.source in (EDIT, *UPDATES) or bool(version.restores)
 
         good = list(filter(has_worked, self.versions))
         hotfixes = [self.release(version) for version in good if is_hotfix(version)]
@@ -261,4 +268,5 @@ class History(Struct, frozen=True, kw_only=True):
 
 def is_of_settings(version: AppVersion) -> bool:
     """Whether a command made the version that does not change the release."""
-    return not version.restores and version.source not in (SHOAL_DEPLOY, EDIT, ENGINE_API)
+    releasing = (SHOAL_DEPLOY, EDIT, ENGINE_API, *UPDATES)
+    return not version.restores and version.source not in releasing

@@ -2,10 +2,11 @@
 
 from msgspec.structs import replace
 
+from manager.apps.records.versions import current_specs
 from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.records import Commit, VersionNote
-from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, AppVersion
+from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, UPDATES, AppVersion
 from shoal.model.audit import Caller, CallerKind, clipped
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of
@@ -57,6 +58,8 @@ def _inherited_commit(
 ) -> Commit | None:
     """Return the commit of the restored version, or of the newest one with the same images."""
     numbers = [version.restores] if version.restores else sorted(stored, reverse=True)
+    if version.source in UPDATES:  # it keeps the commit that runs
+        version = replace(version, services=current_specs(view, version.app))
     for earlier in filter(None, map(stored.get, numbers)):
         if _images(earlier) == _images(version) and (note := note_of(view, earlier)):
             return note.commit

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.intents.kinds import Deploy, Fix, Intent, Rollback
+from manager.apps.intents.kinds import Deploy, Edit, Fix, Intent, Rollback, Scale, UpdateImages
 from manager.apps.records.history import Specs
 from manager.apps.records.source_history import Sources
 from manager.apps.specs.shared_objects import Payloads
@@ -81,6 +81,13 @@ class Target(Struct, frozen=True, kw_only=True):
     def restores(self) -> int:
         """The version that a rollback returns to; otherwise 0."""
         return self.intent.version if isinstance(self.intent, Rollback) else 0
+
+    @property
+    def is_manual_edit(self) -> bool:
+        """Whether the next deploy of the project would undo it."""
+        return isinstance(self.intent, Edit | Scale) and not isinstance(
+            self.intent, UpdateImages
+        )
 
     @property
     def amends(self) -> bool:

@@ -44,6 +44,7 @@ class FollowedTag(Struct, frozen=True, kw_only=True):
         fixed: why no update moves it; None if it follows `tag`.
         is_pulled_once: it has `pull_policy: missing`, so no schedule moves it.
         has_platform: its platform comes from the Compose file, and not from the image.
+        restarts_with: the keys of its dependencies that have `restart: true`.
     """
 
     tag: str
@@ -51,6 +52,7 @@ class FollowedTag(Struct, frozen=True, kw_only=True):
     fixed: Fixed | None = None
     is_pulled_once: bool = False
     has_platform: bool = False
+    restarts_with: frozenset[str] = frozenset()
 
 
 def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag]:
@@ -68,7 +70,7 @@ def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag
             fixed = Fixed.BUILT
         elif not tag or "@" in written:
             fixed = Fixed.DIGEST
-        elif tag != _tag(written) or _has_hotfix(view, history, spec):
+        elif tag != _tag(written) or _has_hotfix(view, sources, spec):
             fixed = Fixed.HOTFIX
         elif keys[name].pull_policy == "never":
             fixed = Fixed.NEVER_PULLED
@@ -78,6 +80,7 @@ def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag
             fixed=fixed,
             is_pulled_once=keys[name].pull_policy in ("missing", "if_not_present"),
             has_platform=keys[name].has_platform,
+            restarts_with=keys[name].restarts_with,
         )
     return found
 
@@ -104,18 +107,19 @@ def _built_tags(history: History, keys: Mapping[str, ImageKeys]) -> set[str]:
     }
 
 
-def _has_hotfix(view: View, history: History, spec: ServiceSpec) -> bool:
-    """Whether a client set the image. Its request does not show who wrote the digest."""
+def _has_hotfix(view: View, sources: SourceHistory, spec: ServiceSpec) -> bool:
+    """Whether the image was set without the files. No request shows who wrote its digest."""
+    history = sources.history
     edits = edits_in_effect(view, edits_of(view, history.app), spec.name)
     if all(edit.setting != "image" for edit in edits):
         return False
     versions = [version for version in history.versions if spec.name in version.services]
-    writers = [
-        new.source
+    is_in_files = [
+        new.source == EDIT and sources.files_of(new) != sources.files_of(old)
         for old, new in pairwise(versions)
         if new.source in (EDIT, ENGINE_API)
         if image_of(old.services[spec.name])
         != image_of(spec)
         == image_of(new.services[spec.name])
     ]
-    return writers[-1:] != [EDIT]
+    return not any(is_in_files[-1:])

@@ -21,6 +21,7 @@ from shoal.model.api.problems import (
     NO_REPORT,
     OF_GIT,
     OF_HOST,
+    OF_UPDATE,
     ON_ONE_NODE,
     PARTLY_UPDATED,
     Problem,
@@ -43,7 +44,7 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
-_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT)
+_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE)
 _UNREACHABLE = "unreachable/"
 _FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/")
 """With a node's ID, the start of the IDs of problems that only its report shows."""

@@ -32,6 +32,7 @@ from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
 from manager.monitoring.problems.replicated_volumes import replication_problems
+from manager.monitoring.problems.scheduled_updates import with_failed_updates
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.take_over import pending_take_over
@@ -104,7 +105,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]
-    problems = with_git_problems(view, facts, problems)
+    problems = with_git_problems(view, facts, with_failed_updates(view, problems))
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
 
 

@@ -5,6 +5,10 @@ from datetime import datetime, timedelta
 
 from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from shoal.model.apps.versions import app_of
+from shoal.model.shoal_labels import UPDATE_SCHEDULE
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.validate.spec_errors import invalid
 
 AT_ONCE = 2
 """How many apps the leader deploys from git, or updates, at a time."""
@@ -27,6 +31,18 @@ def why_no_refresh(schedule: str, now: datetime) -> str:
             )
         last = due
     return ""
+
+
+def check_update_schedule(spec: ServiceSpec, now: datetime) -> None:
+    if (schedule := spec.labels.get(UPDATE_SCHEDULE)) is None:
+        return
+    path = f"Labels.{UPDATE_SCHEDULE}"
+    if not app_of(spec.labels):
+        raise invalid(
+            path, "only services of an app are updated: deploy it from a Compose file"
+        )
+    if why := why_no_refresh(schedule, now):
+        raise invalid(path, why)
 
 
 def refresh_due(schedule: str, times: Iterable[datetime], now: datetime) -> datetime | None:

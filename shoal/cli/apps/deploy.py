@@ -7,7 +7,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from functools import partial
-from itertools import filterfalse
 from pathlib import Path
 
 from msgspec import convert
@@ -23,11 +22,11 @@ from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
+from shoal.cli.apps.dry_run import report_plan
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
 from shoal.cli.apps.file_rows import FileRows
 from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.last_cluster import Visit, check_cluster
-from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report, warn
@@ -42,12 +41,11 @@ from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.watch.rules import Rule, watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
-from shoal.common.error_text import printable
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.api.review_apps import ReviewRequest
 from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
-from shoal.model.apps.warnings import is_warning, warning_notices
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
 
@@ -312,25 +310,12 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, FileRows(display)).read(request)
     plan = await _plan(client, project, replace(request, binds=binds))
-    for notice in filterfalse(is_warning, plan.notices):
-        say(notice)
-    print_plan(plan)
+    notes = []
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
     if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
-        print("The ingress would be enabled and use ports 80 and 443 on every node.")
-    output = current_result()
-    output.app, output.result, output.plan = project.name, "planned", plan
-    output.summary = "This was a dry run: nothing was built or changed."
-    print(output.summary, flush=True)
-    for warning in filter(is_warning, plan.notices):
-        warn(warning)
-    for risk in plan.risks:
-        print(printable(risk.warning), flush=True)
-        output.warnings.append(risk.message)
-    if any(change.unplaced or change.obstacles for change in plan.changes):
-        output.result, output.summary = "refused", "Some tasks could not start: see the plan."
-        return 1
-    return 0
+        notes.append("The ingress would be enabled and use ports 80 and 443 on every node.")
+    summary = "This was a dry run: nothing was built or changed."
+    return report_plan(project.name, plan, summary, notes)
 
 
 async def _watch(

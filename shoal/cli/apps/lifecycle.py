@@ -24,26 +24,30 @@ _COMMANDS = (
 def add_commands(commands: Subcommands) -> None:
     for name, route, title, meaning in _COMMANDS:
         parser = add_command(commands, name, meaning)
-        parser.add_argument(
-            "targets",
-            nargs="*",
-            type=target_name,
-            metavar="APP[/SERVICE]",
-            help="an app, or services of one app (default: the whole selected app)",
-        )
-        add_app_argument(parser)
+        add_targets_argument(parser)
         add_progress_arguments(parser)
         set_action(parser, partial(_main, route, title))
 
 
+def add_targets_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "targets",
+        nargs="*",
+        type=target_name,
+        metavar="APP[/SERVICE]",
+        help="an app, or services of one app (default: the whole selected app)",
+    )
+    add_app_argument(parser)
+
+
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
-    app, services = await _selection(client, arguments)
+    app, services = await selected_services(client, arguments)
     rollout = RolloutClient(client, app)
     request = LifecycleRequest(services=services, timeout=arguments.timeout)
     return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)
 
 
-async def _selection(
+async def selected_services(
     client: Client, arguments: argparse.Namespace
 ) -> tuple[str, tuple[str, ...]]:
     """Return the app and the named services; none stand for all."""

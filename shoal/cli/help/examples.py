@@ -36,6 +36,8 @@ shoal open
 shoal outdated
 shoal outdated wiki --json
 shoal outdated --daily on
+shoal update wiki
+shoal update wiki/web --dry-run
 shoal history shop
 shoal rollback shop
 shoal rollback shop 7

@@ -11,6 +11,8 @@
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/rollback/data/plan DataRollbackRequest -> DataRollbackPlan
     POST /shoal/v1/apps/APP/rollback/data      DataRollbackRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/update      UpdateRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/update/plan UpdateRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
     DELETE /shoal/v1/apps/APP           AppRemoval; `?volumes=1` on both deletes its volumes too
@@ -129,6 +131,20 @@ class DataRollbackPlan(SwarmJSON, frozen=True, kw_only=True):
     version: int
     backup: str = ""
     effects: tuple[str, ...] = ()
+
+
+class UpdateRequest(SwarmJSON, frozen=True, kw_only=True):
+    """Move `services`, or all, to the present digests of their tags.
+
+    The other fields are as in `DeployRequest`.
+    """
+
+    services: tuple[str, ...] = ()
+    no_backup: bool = False
+    timeout: int = 0
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
+    confirmed: tuple[str, ...] | None = None
+    request_id: str = ""
 
 
 class PlannedChange(SwarmJSON, frozen=True, kw_only=True):

@@ -16,6 +16,8 @@ ENGINE_API = "docker"
 SHOAL_DEPLOY = "shoal deploy"
 """The `source` of versions created by `shoal deploy`."""
 SHOAL_DOMAIN = "shoal domain"
+SHOAL_UPDATE, SCHEDULED_UPDATE = UPDATES = "shoal update", "scheduled update"
+"""The `source`s of versions that only move images to the present digests of their tags."""
 EDIT = "edit"
 """The `source` of versions created in the editor."""
 

@@ -36,7 +36,7 @@ from tests.simulation.app_model.specs import CRASH, ERRORS, JOBS, SILENT, Spec
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.control_loop import ROWS
 from tests.unit.manager.api.manager_api import Manager, running_manager
-from tests.unit.manager.apps.app_cluster import APP, AppCluster
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abilities
 
 
@@ -107,7 +107,7 @@ class Cluster(AppCluster):
                 self._secrets[identity] = secret_bytes(self.manager.sealer, secret).decode()
             values["key"] = self._secrets.get(identity, "?")
         return Spec(
-            image=short_image(image_of(spec)),
+            image=content_of(image_of(spec)),
             replicas=spec.mode.replicated.replicas if spec.mode.replicated else 1,
             domain=spec.labels.get(DOMAIN_LABEL, "").partition(",")[2].partition(":")[0],
             **values,
@@ -144,10 +144,6 @@ async def _probe(service: Service) -> list[Probe]:
 def key_of(spec: ServiceSpec) -> str:
     """Return a service's name in the project, or "". That of a canary has a `-`."""
     return spec.name.partition(f"{APP}_")[2]
-
-
-def short_image(image: str) -> str:
-    return image.partition("@")[0].removesuffix(":latest")
 
 
 @asynccontextmanager

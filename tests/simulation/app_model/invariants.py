@@ -60,6 +60,17 @@ def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
         yield f"{unasked} has failed"
 
 
+def an_update_changes_only_followed_images(seen: Witness, write: Write) -> Broken:
+    service, before, after = write
+    for command in seen.open:
+        if service in command.spares and write.brought & command.names:
+            yield "it was stopped, has a hotfix, or was not named"
+    if [command.name for command in seen.open] == ["update"] and seen.rest.is_well:
+        is_same = before and after and before._replace(image=after.image) == after
+        if not (is_same or seen.rest.failed_settings or seen.is_failing(write)):
+            yield "more than its image has changed"
+
+
 # After each step
 
 
@@ -189,6 +200,7 @@ def reads_and_leader_changes_change_no_outcome(outcome: dict, twin: dict) -> Bro
 
 
 AT_WRITES = (
+    an_update_changes_only_followed_images,
     only_commands_and_automatic_rollbacks_change_specs,
     what_failed_returns_only_on_request,
 )

@@ -47,6 +47,7 @@ _COMMANDS = (
     *_row(1, "push"),
     *_row(1, "push", web=(None, *_IMAGES, ERRORS), worker=(None, *_IMAGES)),
     *_row(2, "edit", service=SERVICES, image=_IMAGES, canary=_CANARIES),
+    *_row(4, "update", service=(None, None, *SERVICES), image=(*_IMAGES, ERRORS)),
     *_row(5, "rollback"),
     *_row(2, "rollback_to", back=(1, 0, 2, 3, 6, 30)),
     *_row(2, "promote"),

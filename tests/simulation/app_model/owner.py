@@ -10,7 +10,9 @@ from urllib.parse import quote
 
 import msgspec
 
+from manager.view import is_stopped
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.model.defaults import image_of
 from tests.doubles.git_jobs import URL
 from tests.simulation.app_model.cluster import Cluster
 from tests.simulation.app_model.possibilities import Difference, NoOracle, Possibilities
@@ -72,6 +74,7 @@ class Owner:
         self.output: list[dict] = []
         jobs = ["migrate"] * shape.job + ["report"] * shape.cron
         self._images = dict.fromkeys((*SERVICES, *jobs), _FIRST.image)
+        self._restored: set[str] = set()
         self._numbers = itertools.count(1)
 
     async def create_app(self) -> None:
@@ -126,6 +129,30 @@ class Owner:
         self._ask({service: {"image": image}})
         body = source | {"Text": "\n".join(lines), "Canary": CANARIES[canary]}
         await self._send("edit", body, App.edit, service, image, canary)
+
+    async def update(self, image, service="") -> None:
+        """Move every tag to a new image, but only for this command."""
+        image, cluster = self._new(image), self.cluster
+        services = cluster.services()
+        cluster.moved = {
+            image_of(one.spec).partition(":")[0]: image for one in services.values()
+        }
+        images = {key: cluster.described(one.spec).image for key, one in services.items()}
+        self.command.names = {image}
+        self.command.spares = {
+            key
+            for key, one in services.items()
+            if is_stopped(cluster.memory, one)
+            or "@" not in image_of(one.spec)
+            or (service and key not in (service, "migrate"))
+        }
+        # A `docker service rollback` is a hotfix unless it has undone one.
+        doubtful = {key for key in images if images[key] in self._restored}
+        if service:
+            self._ask({service: {"image": image}})
+        body, spared = {"Services": [service] if service else []}, self.command.spares
+        await self._send("update", body, App.update, image, bool(service), spared, doubtful)
+        cluster.moved = {}
 
     async def rollback(self) -> None:
         await self._send("rollback", {}, App.rollback)
@@ -253,6 +280,7 @@ class Owner:
             is_scale = is_same(old, self.cluster.described(self.cluster.service(service).spec))
             self._ask({service: {} if is_scale else {"image": old.image}})
             self.command.names = set(old.task)
+            self._restored.add(old.image)
             restarts = previous.task_template.force_update != spec["TaskTemplate"].get(
                 "ForceUpdate", 0
             )

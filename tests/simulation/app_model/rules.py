@@ -83,6 +83,20 @@ class App(State):
             needed["worker"] = self._without_failed("worker", self.specs["worker"])
         self._begin("edit", needed | specs, canary)
 
+    def update(self, image: str, is_named: bool, spared: set[str], doubtful: set[str]) -> None:
+        """It is an edit of images that supersedes no rollout."""
+        specs = {
+            s: self._without_failed(s, self.specs[s])._replace(image=image)
+            for s in SERVICES
+            if s not in spared
+            if s not in doubtful or self.maybe("a rollback of docker may have left no hotfix")
+        }
+        if self.steps or (is_named and not specs):
+            self._store_history()
+            self.is_refused, self.attempt = True, "failed"
+        elif specs:
+            self._begin("edit", specs, "auto")
+
     def rollback(self) -> None:
         """Rule 2. It is refused if it has nothing to do, except once after a failure."""
         before = vars(self.copy(self.maybe))

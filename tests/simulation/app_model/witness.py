@@ -11,12 +11,13 @@ from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from tests.simulation.app_model.cluster import Cluster, key_of
 from tests.simulation.app_model.specs import CRASH, CRON, ERRORS, JOBS, SILENT, Spec
+from tests.unit.manager.apps.app_cluster import content_of
 
 Release = dict[str, tuple[str, ...]]
 """The `Spec.code` of each service."""
 
 DOCKER = ("docker_update", "docker_env", "docker_rollback", "docker_rm", "stack_deploy")
-RELEASING = ("deploy", "push", "edit", "rollback", "rollback_to", *DOCKER)
+RELEASING = ("deploy", "push", "edit", "update", "rollback", "rollback_to", *DOCKER)
 SCALING = ("scale", "dashboard_scale", "docker_scale", "stop", "start", "restart")
 _PROOF_SECONDS = 2
 """A task that crashes does so after one second."""
@@ -29,6 +30,7 @@ class Command:
     Attributes:
         asks: by service, the fields of `Spec` that it sets; None removes the service.
         names: the images and values that the user has named with it.
+        spares: the services that must not get the image of this update.
         exit: its exit status; None if the client left, or still waits.
     """
 
@@ -36,6 +38,7 @@ class Command:
     canary: str = ""
     asks: dict[str, dict | None] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
+    spares: set[str] = field(default_factory=set)
     is_refused: bool = False
     output: list[dict] = field(default_factory=list)
     exit: int | None = None
@@ -247,7 +250,9 @@ class Witness:
         """Return what a command that ran alone has made of the release, or "" if unclear."""
         before = self.rest
         if command.is_refused:
-            return "failed" if command.name == "deploy" else "nothing"
+            return "failed" if command.name in ("deploy", "update") else "nothing"
+        if command.name == "update" and command.exit == 0 and now.release == before.release:
+            return "nothing"
         if command.name in ("promote", "abort") and len(self.open) == 2:
             command = Command(self.open[0].name, exit=int(now.verdict != "succeeded"))
         elif before.is_held and command.name not in ("deploy", "rollback", "rollback_to"):
@@ -323,4 +328,4 @@ class Witness:
 def images_of(entry: Mapping) -> dict[str, str]:
     """Return the images of a history entry, as `Spec` has them."""
     images = entry["Images"].items()
-    return {key: image.partition("@")[0].removesuffix(":latest") for key, image in images}
+    return {key: content_of(image) for key, image in images}

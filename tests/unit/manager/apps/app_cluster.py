@@ -12,6 +12,7 @@ import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
+from urllib.parse import unquote
 
 import pytest
 from msgspec.structs import replace
@@ -33,6 +34,8 @@ from shoal.model.api.apps import (
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.shoal_routes import TAG_DIGEST
+from shoal.model.api.tag_lookups import PresentTag
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
@@ -79,6 +82,13 @@ def project(**services: str | Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
+def content_of(image: str) -> str:
+    """Return an image's short name, or the one that `AppCluster.moved` gave its digest."""
+    name, _, digest = image.partition("@sha256:")
+    moved = bytes.fromhex(digest).lstrip(b"\0") if digest.startswith("0" * 16) else b""
+    return moved.decode() if moved[:1].isalpha() else name.removesuffix(":latest")
+
+
 def after(image: str, other: str, condition: str = "healthy", **more: bool) -> dict[str, Any]:
     """Return a service that depends on another."""
     return {
@@ -95,6 +105,7 @@ class AppCluster:
         self.memory = manager.memory
         self.deciding: asyncio.Task[None] | None = None  # the first leader's control loop
         self.release: int | None = 1
+        self.moved: dict[str, str] = {}  # by repository, the name of its present content
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
         self.pulled: list[str] = []  # the names by digest of each image on a manager
@@ -208,14 +219,23 @@ class AppCluster:
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
         if self.pulled and path.startswith("/images/"):
             return 200, encode({"RepoDigests": self.pulled})
-        if self.release is None or not path.startswith("/distribution/"):
+        is_head = path.startswith(TAG_DIGEST.path())
+        if self.release is None or not (is_head or path.startswith("/distribution/")):
             return 404, encode({"message": "connection refused"})
         self.registry_headers.append(headers["X-Registry-Auth"])
-        pinned = path.partition("@sha256:")[2][:64]
-        digest = pinned or hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
+        if is_head:
+            tag, _, running = unquote(path.partition("image=")[2]).partition("@")
+            present = f"sha256:{self._digest(f'/distribution/{tag}/json')}"
+            return 200, encode(PresentTag(digest=present, has_moved=present != running))
+        digest = path.partition("@sha256:")[2][:64] or self._digest(path)
         return 200, encode(
             {"Descriptor": {"digest": f"sha256:{digest}"}, "Platforms": self.platforms}
         )
+
+    def _digest(self, path: str) -> str:
+        if name := self.moved.get(path.removeprefix("/distribution/").partition(":")[0]):
+            return name.encode().hex().rjust(64, "0")
+        return hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
 
     def on_events(self, events: Sequence[Event]) -> None:
         for task in (event.after for event in events):
@@ -237,7 +257,7 @@ class AppCluster:
                 if (fault := self.start_fault(task)) is not None:
                     self._agents.create_task(self.report(task, fault, delay=0.1))
                     continue
-                name = image_of(task.service_spec).partition(":")[0]
+                name = content_of(image_of(task.service_spec)).partition(":")[0]
                 if self.completes_jobs and task.job_iteration is not None:
                     name = "once"
                 if name == "third-try":

@@ -156,6 +156,7 @@ GIT = dict.fromkeys((git.SOURCE_STATUS, git.SOURCE_SET, git.SOURCE_SYNC), SOURCE
 APPS = [
     _rollout("deploy --name shop", api.APP_DEPLOY),
     _rollout("rollback shop", api.APP_ROLLBACK, UNVERIFIED),
+    _rollout("update shop", api.APP_UPDATE),
     _rollout("promote shop", api.CANARY_PROMOTE),
     _rollout("abort shop", api.CANARY_ABORT),
     _rollout("scale shop/web=2", api.APP_SCALE),

@@ -1,0 +1,145 @@
+"""Makes the intent of `shoal update`, or of a scheduled update, by looking up its tags."""
+
+import asyncio
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.agents.tag_lookups import TagQueries
+from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.intents.kinds import UpdateImages
+from manager.apps.intents.update import UpdateChoice, why_busy
+from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.render.image_pinning import ImagePinner, credentials_of
+from manager.apps.state.followed_tags import followed_tags
+from manager.apps.status.app import app_status
+from manager.control.image_logins import login_of
+from manager.control.operations import Operations
+from manager.store.tables import tables_of
+from manager.view import View
+from shoal.common.aio.concurrent import run_all
+from shoal.model.api.apps import DeployRequest, UpdateRequest, Verdict
+from shoal.model.apps.versions import short_name
+from shoal.model.capabilities import Capability
+from shoal.model.data_work import BackupRule
+from shoal.model.defaults import image_of
+from shoal.model.errors import TEMPORARY_CODES, ClusterError, Conflict, InvalidArgument
+from shoal.model.formats.wording import first_names
+from shoal.model.spec.service import ServiceSpec
+
+_NAMED = 5
+_AT_ONCE = 4
+
+
+async def update_intent(
+    operations: Operations,
+    ask_agent: AskAgent,
+    app: str,
+    request: UpdateRequest,
+    *,
+    is_scheduled: bool = False,
+) -> UpdateImages:
+    """Return the intent, which has no services if there is nothing to update."""
+    await operations.barrier.wait()
+    view = await asyncio.to_thread(tables_of, operations.memory.objects())
+    if why := why_busy(view, app):
+        raise Conflict(why)
+    await require_new_managers(view, ask_agent, Capability.IMAGE_UPDATES)
+
+    def choose() -> UpdateChoice:
+        tags = followed_tags(view, operations.sealer, app)
+        return UpdateChoice(view, app, tags, request.services, is_scheduled=is_scheduled)
+
+    choice = await asyncio.to_thread(choose)
+    tags = _MovedTags(operations, view, ask_agent, request, only_registries=is_scheduled)
+    await run_all(tags.look_up(app, specs) for specs in choice.lookups().values())
+    if tags.errors:
+        raise InvalidArgument.listing(sorted(tags.errors)).with_code(tags.code)
+    intent = await asyncio.to_thread(choice.intent, tags.pinned)
+    backup = BackupRule.REQUIRED if is_scheduled else BackupRule.IF_SCHEDULED
+    return replace(
+        intent,
+        app=replace(intent.app, notices=(*intent.app.notices, *sorted(tags.notices))),
+        credentials=credentials_of(intent.app, request.credentials),
+        confirmed=() if is_scheduled else request.confirmed,
+        request_id=request.request_id,
+        backup=BackupRule.NONE if request.no_backup else backup,
+    )
+
+
+class _MovedTags:
+    """Pins the specs whose tags have moved. Any other tag takes only a HEAD request."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        view: View,
+        ask_agent: AskAgent,
+        request: UpdateRequest,
+        *,
+        only_registries: bool,
+    ) -> None:
+        self._operations, self._view, self._ask_agent = operations, view, ask_agent
+        self._logins = request.credentials
+        self._only_registries = only_registries
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self.pinned: dict[str, ServiceSpec] = {}
+        self.notices: list[str] = []
+        self.errors: list[str] = []
+        self.code = ""
+
+    async def look_up(self, app: str, specs: Sequence[ServiceSpec]) -> None:
+        """Look up the tag that the specs share."""
+        services = {spec.name: AppService(spec=spec, pull_policy="always") for spec in specs}
+        try:
+            async with self._slots:
+                await self._pin(AppSpec(name=app, services=services))
+        except ClusterError as error:
+            self.errors.append(f"cannot look up {image_of(specs[0])}: {error}")
+            self.code = error.code if error.code in TEMPORARY_CODES else self.code
+
+    async def _pin(self, app: AppSpec) -> None:
+        view, me = self._view, self._operations.me
+        running = list(filter(None, map(view.service_named, app.services)))
+        stored = (login_of(view, self._operations.sealer, service) for service in running)
+        login = next(filter(None, (*credentials_of(app, self._logins).values(), *stored)), "")
+        present = {
+            image: await TagQueries(self._ask_agent, me).present(image, login)
+            for image in dict.fromkeys(image_of(service.spec) for service in running)
+        }
+        moved = {
+            service.spec.name: app.services[service.spec.name]
+            for service in running
+            if (tag := present[image_of(service.spec)]).has_moved
+            if not (tag.is_local and self._only_registries)
+        }
+        pinner = ImagePinner(
+            view, me, self._ask_agent, DeployRequest(document={}), lambda _: login
+        )
+        found = await pinner.pinned(replace(app, services=moved))
+        if len({image_of(service.spec) for service in found.services.values()}) > 1:
+            raise Conflict("the tag has just moved again; try again")
+        self.pinned |= {name: service.spec for name, service in found.services.items()}
+        self.notices += found.notices
+
+
+def unchanged_summary(operations: Operations, intent: UpdateImages) -> str:
+    """Describe an update without services. Only what was looked up is called up to date."""
+    app = intent.app.name
+    specs = [service.spec for service in operations.memory.services_of_app(app)]
+    checked = sorted(short_name(spec) for spec in specs if spec.name in intent.checked)
+    if not checked:
+        return f"No changes: no running service of {app} follows a tag"
+    part = f" in {first_names(checked, _NAMED)}" if len(checked) < len(specs) else ""
+    return f"No changes: {app} is up to date{part}"
+
+
+def unchanged_verdict(operations: Operations, intent: UpdateImages) -> Verdict:
+    return Verdict(
+        succeeded=True,
+        changed=False,
+        summary=unchanged_summary(operations, intent),
+        status=app_status(operations.memory, intent.app.name, operations.me),
+        is_verified=True,
+    )

@@ -1,0 +1,196 @@
+"""Chooses the services of an `UpdateImages`, and tells when it must wait. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
+from manager.apps.intents.kinds import UpdateImages
+from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.records.rejected_images import has_failed, rejected_images
+from manager.apps.records.versions import running_rollout
+from manager.apps.specs.service_specs import named, without_platforms
+from manager.apps.specs.spec_entries import with_container
+from manager.apps.state.followed_tags import FollowedTag
+from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.view import View, is_stopped
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import image_of
+from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_backups import AppRestore
+
+
+def why_busy(view: View, app: str) -> str:
+    """Return what an update would interrupt, with advice; "" if it may begin."""
+    if (rollout := running_rollout(view, app)) is not None:
+        version = f"version {rollout.app_version} of {app}"
+        if rollout.is_held:
+            return (
+                f"{version} is held as a canary or preview: run `shoal promote {app}` or"
+                f" `shoal abort {app}` first"
+            )
+        return f"{version} is still being deployed: try again when that has ended"
+    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+        return f"{app} is being restored: try again when that has ended"
+    return ""
+
+
+def is_updating(view: View, app: str) -> bool:
+    """Whether tasks are being replaced, as after `docker stack deploy` or a restart."""
+    running = (one for one in view.services_of_app(app) if not is_stopped(view, one))
+    return any(update_state(service) in IN_PROGRESS for service in running)
+
+
+def check_update(view: View, update: UpdateImages) -> None:
+    """Refuse an update that another command has overtaken since its images were looked up."""
+    if why := why_busy(view, update.app.name):
+        raise Conflict(why)
+    if update.is_scheduled and is_updating(view, update.app.name):
+        raise Conflict(f"a service of {update.app.name} is being updated")
+    for service in filter(None, map(view.service_named, update.based_on)):
+        if is_stopped(view, service):
+            raise Conflict(
+                f"service {short_name(service.spec)} was stopped meanwhile; try again"
+            )
+
+
+class UpdateChoice:
+    """The services that one update covers. `keys` names them; none stand for all.
+
+    A *migration* of a service is a job with the same tag that it waits for. They move together.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        app: str,
+        tags: Mapping[str, FollowedTag],
+        keys: Collection[str],
+        *,
+        is_scheduled: bool,
+    ) -> None:
+        self._view, self._app, self._tags = view, app, tags
+        self._is_scheduled = is_scheduled
+        self._services = named_services(view, app, ())
+        self._waits = _transitive(dependencies(view, app))
+        self._rejected = rejected_images(view, app)
+        asked = named_services(view, app, keys).keys()
+        self._kept = {name: why for name in asked if (why := self._why_kept(name))}
+        if keys and self._kept and not is_scheduled:
+            raise FailedPrecondition("\n".join(self._kept_notices()))
+        movable = asked - self._kept.keys()
+        self._chosen = movable.union(*map(self._migrations, movable))
+
+    def lookups(self) -> dict[str, list[ServiceSpec]]:
+        """Return by tag the specs to pin, as a deploy would have them before pinning."""
+        found: dict[str, list[ServiceSpec]] = {}
+        for spec in named(self._view, (self._services[n].spec for n in sorted(self._chosen))):
+            image = self._tags[spec.name]
+            plain = spec if image.has_platform else without_platforms(spec)
+            found.setdefault(image.tag, []).append(with_container(plain, image=image.tag))
+        return found
+
+    def intent(self, pinned: Mapping[str, ServiceSpec]) -> UpdateImages:
+        """Return the intent. `pinned` may lack the services whose tags have not moved."""
+        specs: dict[str, ServiceSpec] = {}
+        skipped: set[str] = set()
+        rejected = {image for images in self._rejected.values() for image in images}
+        for name in filter(self._chosen.__contains__, self._waits):
+            (running,) = named(self._view, [self._services[name].spec])
+            image = image_of(pinned.get(name, running))
+            if image == image_of(running) and not self._runs_rejected_image(name):
+                continue
+            failed = (job for job in self._jobs(name) if job not in specs)
+            if self._is_scheduled and (
+                image in rejected
+                or any(job in skipped or self._runs_rejected_image(job) for job in failed)
+            ):
+                skipped.add(name)
+            else:
+                specs[name] = running if image == image_of(running) else pinned[name]
+        services = self._with_restarts(specs)
+        notices = (*self._kept_notices(), *self._moved_notices(specs, rejected))
+        return UpdateImages(
+            app=AppSpec(name=self._app, services=services, notices=notices),
+            based_on={name: self._services[name].spec for name in services},
+            is_scheduled=self._is_scheduled,
+            checked=frozenset(self._chosen),
+            skipped=frozenset(skipped),
+        )
+
+    def _with_restarts(self, specs: Mapping[str, ServiceSpec]) -> dict[str, AppService]:
+        """Order the services, and add those that `depends_on` restarts with them."""
+        view, services = self._view, dict[str, AppService]()
+        for name, waits in self._waits.items():
+            service, followed = self._services[name], self._tags[name].restarts_with
+            own = tuple(
+                replace(wait, restart=self._key(wait.service) in followed)
+                for wait in waits
+                if wait.service in services
+            )
+            is_left = is_stopped(view, service) or has_failed(view, service)
+            if name in specs or (any(wait.restart for wait in own) and not is_left):
+                spec = specs.get(name) or named(view, [service.spec])[0]
+                services[name] = AppService(spec=spec, depends_on=own)
+        return services
+
+    def _runs_rejected_image(self, name: str) -> bool:
+        """Whether an earlier update has left it broken, as a failed job or a paused update."""
+        service = self._services[name]
+        is_rejected = image_of(service.spec) in self._rejected.get(name, ())
+        return is_rejected and has_failed(self._view, service)
+
+    def _jobs(self, name: str) -> list[str]:
+        return [w.service for w in self._waits[name] if w.condition is Condition.COMPLETED]
+
+    def _migrations(self, name: str) -> list[str]:
+        return [job for job in self._jobs(name) if self._tags[job].tag == self._tags[name].tag]
+
+    def _why_kept(self, name: str) -> str:
+        if why := self._own_reason(name):
+            return why
+        for job in filter(self._own_reason, self._migrations(name)):
+            return f"so does the job {self._key(job)}, which it waits for"
+        users = [other for other in self._waits if name in self._migrations(other)]
+        if users and all(map(self._own_reason, users)):
+            return f"so does {self._key(users[0])}, which waits for it"
+        return ""
+
+    def _own_reason(self, name: str) -> str:
+        if fixed := self._tags[name].fixed:
+            return fixed.value
+        if is_stopped(self._view, self._services[name]):
+            return f"it is stopped until `shoal app start {self._app}`"
+        is_skipped = self._is_scheduled and self._tags[name].is_pulled_once
+        return "it has pull_policy: missing" if is_skipped else ""
+
+    def _key(self, name: str) -> str:
+        return short_name(self._services[name].spec)
+
+    def _kept_notices(self) -> Iterator[str]:
+        for name, why in self._kept.items():
+            yield f"service {self._key(name)} keeps its image: {why}"
+
+    def _moved_notices(
+        self, specs: Mapping[str, ServiceSpec], rejected: Collection[str]
+    ) -> Iterator[str]:
+        for name, spec in specs.items():
+            tag, _, digest = image_of(spec).partition("@")
+            again = ", which failed or was rolled back before" * (image_of(spec) in rejected)
+            yield f"service {self._key(name)} gets {tag}@{digest[:19]}{again}"
+        moved = {self._tags[name].tag: image_of(spec) for name, spec in specs.items()}
+        for name in sorted(self._services.keys() - self._chosen - self._kept.keys()):
+            tag, running = self._tags[name].tag, image_of(self._services[name].spec)
+            if moved.get(tag, running) != running:
+                yield f"service {self._key(name)} also uses {tag}, but was not named"
+
+
+def _transitive(direct: Mapping[str, tuple[Dependency, ...]]) -> dict[str, list[Dependency]]:
+    """Add indirect dependencies, so that the order holds across services that do not change."""
+    waits: dict[str, list[Dependency]] = {}
+    for name, own in direct.items():
+        found = [*own, *(wait for first in own for wait in waits[first.service])]
+        found.sort(key=lambda wait: list(Condition).index(wait.condition))  # the strictest wins
+        waits[name] = list({wait.service: wait for wait in found}.values())
+    return waits

@@ -1,0 +1,67 @@
+"""The images of an app that have failed or were rolled back. Pure.
+
+Journals and canaries have these facts only for a while, so an app with a schedule stores them.
+"""
+
+from collections.abc import Iterable
+
+from manager.orchestration.orchestrator.spec_journal import entries_of, spec_of
+from manager.view import View
+from shoal.model.apps.journal import Outcome, SpecEntry, Writer
+from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.versions import AppVersion
+from shoal.model.canary.records import Canary
+from shoal.model.defaults import image_of
+from shoal.model.objects import Service
+
+_KEPT = 10
+_FAILURES = (Outcome.FAILED, Outcome.SILENT)
+
+
+def rejected_images(view: View, app: str) -> dict[str, tuple[str, ...]]:
+    """Return the images by service. One that works later is no longer among them."""
+    record = view.keyed(ScheduledUpdates, app)
+    stored = record.rejected if record is not None else {}
+    return {
+        service.spec.name: images
+        for service in view.services_of_app(app)
+        if (images := _of_service(view, app, service, stored.get(service.spec.name, ())))
+    }
+
+
+def has_failed(view: View, service: Service) -> bool:
+    """Whether the spec that a service has now has failed."""
+    return any(entry.outcome in _FAILURES for entry in entries_of(view, service)[-1:])
+
+
+def _of_service(
+    view: View, app: str, service: Service, stored: Iterable[str]
+) -> tuple[str, ...]:
+    rejected, entries = dict.fromkeys(stored, True), entries_of(view, service)
+    earlier: list[str] = []
+    for entry in entries:
+        if (spec := spec_of(view, service, entries, entry)) is None:
+            continue
+        image = image_of(spec)
+        if earlier and image != earlier[-1]:
+            if _goes_back(view, app, entry, is_known=image in earlier):
+                rejected[earlier[-1]] = True
+            elif entry.outcome in _FAILURES:
+                rejected[image] = True
+        if entry.outcome is Outcome.WORKED and image in rejected:
+            rejected[image] = False
+        earlier.append(image)
+    canary = view.keyed(Canary, service.id)
+    if canary is not None and canary.has_failed:
+        version = view.keyed(AppVersion, f"{app}/{canary.app_version}")
+        tried = version.services.get(service.spec.name) if version is not None else None
+        if tried is not None and image_of(tried) != image_of(service.spec):
+            rejected[image_of(tried)] = True
+    return tuple(image for image in rejected if rejected[image])[-_KEPT:]
+
+
+def _goes_back(view: View, app: str, entry: SpecEntry, *, is_known: bool) -> bool:
+    if entry.by is Writer.ROLLOUT:
+        version = view.keyed(AppVersion, f"{app}/{entry.app_version}")
+        return version is not None and bool(version.restores)
+    return entry.by is Writer.UNDO or (is_known and not entry.is_from_file)

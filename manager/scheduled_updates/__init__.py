@@ -1,0 +1,1 @@
+"""Updates the images of services that have the label `shoal.update.schedule`."""

@@ -1,0 +1,34 @@
+"""Reports the dry run of a deploy or update."""
+
+from collections.abc import Iterable
+from itertools import filterfalse
+
+from shoal.cli.apps.display import say
+from shoal.cli.apps.json_result import current_result
+from shoal.cli.apps.listings import print_plan
+from shoal.cli.apps.report import warn
+from shoal.common.error_text import printable
+from shoal.model.api.apps import Plan
+from shoal.model.apps.warnings import is_warning
+
+
+def report_plan(app: str, plan: Plan, summary: str, notes: Iterable[str] = ()) -> int:
+    """Print the plan, and return the exit status."""
+    for notice in filterfalse(is_warning, plan.notices):
+        say(notice)
+    if plan.changes:
+        print_plan(plan)
+    for note in notes:
+        print(note)
+    output = current_result()
+    output.app, output.result, output.plan, output.summary = app, "planned", plan, summary
+    print(output.summary, flush=True)
+    for warning in filter(is_warning, plan.notices):
+        warn(warning)
+    for risk in plan.risks:
+        print(printable(risk.warning), flush=True)
+        output.warnings.append(risk.message)
+    if any(change.unplaced or change.obstacles for change in plan.changes):
+        output.result, output.summary = "refused", "Some tasks could not start: see the plan."
+        return 1
+    return 0

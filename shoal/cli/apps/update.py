@@ -1,0 +1,46 @@
+"""`shoal update`: moves an app's images to the present digests of their tags."""
+
+import argparse
+
+from shoal.cli.apps.display import say
+from shoal.cli.apps.dry_run import report_plan
+from shoal.cli.apps.json_result import add_json_result, current_result
+from shoal.cli.apps.lifecycle import add_targets_argument, selected_services
+from shoal.cli.apps.registry_logins import credentials_for
+from shoal.cli.apps.report import roll_out
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.targets import app_status
+from shoal.cli.client.api import Client
+from shoal.cli.subcommands import set_action
+from shoal.model.api.apps import Plan, UpdateRequest
+from shoal.model.api.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_targets_argument(parser)
+    parser.add_argument(
+        "--dry-run", action="store_true", help="show the changes without applying them"
+    )
+    parser.add_argument(
+        "--no-backup", action="store_true", help="do not back up the app's volumes first"
+    )
+    add_rollout_arguments(parser)
+    set_action(parser, _main)
+    add_json_result(parser)
+
+
+async def _main(client: Client, arguments: argparse.Namespace) -> int:
+    app, services = await selected_services(client, arguments)
+    current_result().app = app
+    images = (service.image for service in (await app_status(client, app)).services)
+    request = UpdateRequest(
+        services=services,
+        timeout=arguments.timeout,
+        no_backup=arguments.no_backup,
+        credentials=await credentials_for(images, say),
+    )
+    if arguments.dry_run:
+        plan = await client.call("POST", APP_PLAN_UPDATE.path(app=app), Plan, body=request)
+        return report_plan(app, plan, "This was a dry run: nothing was changed.")
+    rollout = RolloutClient(client, app, yes=arguments.yes)
+    return await roll_out(rollout, APP_UPDATE, request, f"Updating {app}", arguments.progress)

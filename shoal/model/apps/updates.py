@@ -1,0 +1,53 @@
+"""The stored state of an app's scheduled updates. Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import Struct
+
+from shoal.model.objects import KeyedObject
+
+
+class UpdateFailure(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """Why a scheduled update has not succeeded.
+
+    Attributes:
+        after: the last version that a user had released then. The next one ends the failure.
+        refusals: how many attempts of this run could not begin; 0 if a rollout has failed.
+    """
+
+    message: str
+    since: datetime
+    after: int
+    refusals: int = 0
+
+
+class ScheduledService(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """`checked` is when its last attempt ended, or else when it got the schedule."""
+
+    schedule: str
+    checked: datetime
+    failure: UpdateFailure | None = None
+
+
+class UpdateAttempt(Struct, frozen=True, kw_only=True, gc=False):
+    """A scheduled update that has no result yet. Its rollout has `request_id`."""
+
+    request_id: str
+    services: tuple[str, ...]
+    started: datetime
+
+
+class ScheduledUpdates(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Keyed by the app. Services have their full names.
+
+    Attributes:
+        rejected: by service, the pinned images that have failed or were rolled back.
+    """
+
+    table = "app-updates"
+
+    app: str
+    services: Mapping[str, ScheduledService] = {}
+    attempt: UpdateAttempt | None = None
+    rejected: Mapping[str, tuple[str, ...]] = {}
