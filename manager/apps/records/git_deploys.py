@@ -1,6 +1,7 @@
 """How a deploy from git differs from a user's: when it waits, and what it may do. Pure."""
 
 from manager.apps.records.versions import followed_version, running_rollout
+from manager.data_locks import awaited_work
 from manager.view import View, is_stopped
 from shoal.model.audit import Caller
 from shoal.model.errors import Unavailable
@@ -44,6 +45,8 @@ def obstacle(view: View, branch: GitBranch) -> str:
         return f"{app} was removed: `{branch.command('sync')}` deploys it again"
     if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
         return f"{app} is being restored, and gets the commit afterwards"
+    if (work := awaited_work(view, app)) is not None and work.job:
+        return f"the data of {app} is being replaced, and it gets the commit afterwards"
     services = view.services_of_app(app)
     stopped = {service.spec.name for service in services if is_stopped(view, service)}
     if services and len(stopped) == len(services):

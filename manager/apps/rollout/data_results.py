@@ -58,19 +58,26 @@ def failed_by(work: DataWork, rollout: AppRollout) -> AppRollout:
 
 def with_way_back(view: View, rollout: AppRollout, now: datetime) -> AppRollout:
     """Add to a result the command that returns to the earlier data."""
-    work, result, app = work_of(view, rollout), rollout.result, rollout.app
-    if work is None or result is None:
+    if (result := rollout.result) is None:
         return rollout
-    history, advice = read_history(view, app), ""
-    if work.backup.is_replaced and work.backup.snapshots:
-        command = rollback_command(app, work.backup.of, work.backup.id)
+    work, advice = work_of(view, rollout), ""
+    if work is not None and work.backup.is_replaced:
+        command = rollback_command(work.app, work.backup.of, work.backup.id)
         advice = f". To return to the replaced data, within {KEPT_FOR.days} days: {command}"
-    elif not (result.succeeded or rollout.is_rollback):
-        for good in history.worked()[-1:]:
-            for backup in backups_of(view, history, good, now)[:1]:
-                command, time = rollback_command(app, good.number), utc_text(backup.taken_at)
-                advice = (
-                    f". If the update has changed the data, `{command}` returns to the backup"
-                    f" of {time}, and gives up all later writes"
-                )
+    elif not (result.succeeded or rollout.is_rollback or rollout.is_of_settings):
+        advice = _after_failure(view, rollout.app, now, has_own_backup=work is not None)
     return replace(rollout, result=replace(result, summary=result.summary + advice))
+
+
+def _after_failure(view: View, app: str, now: datetime, *, has_own_backup: bool) -> str:
+    """A retry takes no backup of its own if the failed images are still there."""
+    history = read_history(view, app)
+    for good in history.worked()[-1:]:
+        backups = backups_of(view, history, good, now)
+        if backups and (has_own_backup or history.current != good):
+            command, time = rollback_command(app, good.number), utc_text(backups[0].taken_at)
+            return (
+                f". If the update has changed the data, `{command}` returns to the backup of"
+                f" {time}, and gives up all later writes"
+            )
+    return ""

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
+from manager.data_locks import work_of
 from manager.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.formats.wording import first_names
@@ -24,7 +25,11 @@ def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutRe
     number = history.current_number
     if failed := [step.key for step in steps if step.now.failure is not None]:
         summary = f"deployment of {app} failed: {first_names(failed, _NAMED)} failed"
-        summary += _skipped(steps) + _way_back(history, rollout)
+        summary += _skipped(steps)
+        work = work_of(view, rollout)  # after a swap, a plain rollback is no way back
+        summary += (
+            "; its data was replaced" if work and work.job else _way_back(history, rollout)
+        )
         return RolloutResult(succeeded=False, summary=summary)
     number = number or version.number
     if rollout.changed:

@@ -65,7 +65,9 @@ def plan_data_rollback(
         *_doubts(backup, backups),
         *_other_writers(view, app, volumes),
         "all services of the app stop meanwhile, and its one-off tasks end",
-        "the present data is backed up first, so that you can return to it",
+        "the present data of a node that is down cannot be backed up, so there is no undo"
+        if any(volume.lost_node for volume in volumes)
+        else "the present data is backed up first, so that you can return to it",
     )
     return DataRollback(backup.id, volumes, tuple(f"{t[0].upper()}{t[1:]}." for t in effects))
 

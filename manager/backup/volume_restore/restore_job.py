@@ -269,8 +269,9 @@ class RestoreJob:
     ) -> StagedRestore:
         await self._step(f"Reading the backup of {volume.repository} on {volume.hostname}")
         repository = await source.open(volume.repository)
-        snapshots = {snapshot.id: snapshot for snapshot in await repository.snapshots()}
-        if (snapshot := snapshots.get(volume.snapshot)) is None:
+        # A node reports only the beginning of a new snapshot's ID.
+        found = (s for s in await repository.snapshots() if s.id.startswith(volume.snapshot))
+        if (snapshot := next(found, None)) is None:
             raise NotFound(f"the backup of volume {volume.repository} has been deleted")
         labels = dict(SnapshotContent.of(snapshot.tags).labels)
         if APP_LABEL in labels or self._restore.app != self._restore.from_app:
@@ -358,7 +359,7 @@ class RestoreJob:
             ) from error
         if not (self._restore.undo and self._restore.has_begun_swapping):  # else it is older
             await self._write(undo=run)
-        return saved
+        return [] if any(v.lost_node for v in volumes) else saved  # no release fits a part
 
     def _recording(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
         now = self._tools.clock.now()

@@ -18,7 +18,7 @@ from shoal.model.rollouts import AppRollout
 def coming_view(view: Tables, sealer: Sealer, app: str) -> Tables:
     """Return the cluster in which to look for the service that loads a dump."""
     rollout, draft = view.keyed(AppRollout, app), Draft(view)
-    version = rollout and view.keyed(AppVersion, f"{app}/{rollout.app_version}")
+    version = view.keyed(AppVersion, f"{app}/{rollout.app_version}") if rollout else None
     if rollout is None or version is None:
         raise NotFound(f"app {app} was removed")
     logins = open_logins(sealer, rollout).new

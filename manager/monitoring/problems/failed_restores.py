@@ -4,10 +4,12 @@ from collections.abc import Iterator
 from urllib.parse import quote
 
 from manager.backup.volumes.volume_users import services_using
+from manager.data_locks import broken_swap, way_out
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.view import View, is_stopped
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.api.volume_backups import app_command
+from shoal.model.data_work import DataWork
 from shoal.model.unfinished_restores import RestoreFailure, UnfinishedRestore
 
 
@@ -16,6 +18,20 @@ def failed_restores(view: View) -> Iterator[Problem]:
     for record in view.all_keyed(UnfinishedRestore):
         if record.failure is not None:
             yield _problem(view, record, record.failure)
+    for work in view.all_keyed(DataWork):
+        if broken_swap(view, work.app):
+            yield Problem(
+                id=f"data/{work.app}",
+                kind=ProblemKind.CANNOT_START,
+                severity=Severity.CRITICAL,
+                title=f"{work.app} is down: the replacement of its data has failed",
+                reason=sentences(capitalized(work.error), way_out(work)),
+                since=work.created_at,
+                services=tuple(sorted(work.stopped)),
+                actions=(
+                    Action(label="Try again, once the cause is fixed", command=work.retry),
+                ),
+            )
 
 
 def _problem(view: View, record: UnfinishedRestore, failure: RestoreFailure) -> Problem:

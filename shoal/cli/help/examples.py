@@ -41,6 +41,7 @@ shoal update wiki/web --dry-run
 shoal history shop
 shoal rollback shop
 shoal rollback shop 7
+shoal rollback shop --with-data
 shoal promote
 shoal promote shop --version 7
 shoal abort shop

@@ -182,7 +182,7 @@ class Disks:
         is_dump = volume.endswith("db") and not as_files
         content = SnapshotContent(format=DumpFormat.POSTGRES if is_dump else None)
         self._count += 1
-        identity = f"{time.timestamp():.0f}-{self._count}"
+        identity = f"{time.timestamp():.0f}-{self._count:06}"
         snapshot = Snapshot(id=identity, time=time, tags={**tags, **content.tags()})
         repository.saved[identity] = snapshot, data
         return SimpleNamespace(

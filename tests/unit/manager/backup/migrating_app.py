@@ -32,6 +32,9 @@ class MigratingApp:
     def __init__(self, apps: BackedUpApps) -> None:
         self.apps, self.cluster, self.memory = apps, apps.cluster, apps.memory
         self.handlers = DataRollbackHandlers(apps.manager.backend)
+        self.deployer = Deployer(
+            apps.manager.operations, apps.manager.clock, apps.cluster.answer
+        )
         self.starts: set[tuple[str, str]] = set()
         self.broken = ""
         apps.cluster.start_fault = self._start
@@ -61,9 +64,9 @@ class MigratingApp:
         return kept_backups(self.memory, "shop", self.apps.now())
 
     async def update(self, web="web:2", rule=BackupRule.IF_SCHEDULED, **others):
-        manager = self.apps.manager
-        deployer = Deployer(manager.operations, manager.clock, self.cluster.answer)
-        intent = await deployer.project("shop", DeployRequest(document=release(web, **others)))
+        intent = await self.deployer.project(
+            "shop", DeployRequest(document=release(web, **others))
+        )
         return await self.cluster.roll_out(replace(intent, backup=rule), 0)
 
     async def effects(self, **request) -> str:

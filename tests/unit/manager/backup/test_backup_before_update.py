@@ -7,6 +7,7 @@ import pytest
 
 from manager.apps.status.history import history
 from manager.backup.storage.repository_retention import expired
+from shoal.model.api.apps import DeployRequest
 from shoal.model.api.repositories import Retention
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.data_work import BackupRule
@@ -109,3 +110,23 @@ async def test_older_manager_refuses_update_but_only_warns_deploy(shop):
         await shop.update()
     assert (await shop.cluster.deploy(release("web:2"))).succeeded
     assert "warning: the volumes of shop are not backed up first" in shop.cluster.notices
+
+
+@with_shop
+async def test_parallel_updates_share_one_backup(shop):
+    first = shop.cluster.start(shop.update())
+    assert (await shop.update()).succeeded
+    assert (await first).succeeded
+    assert [contents(shop, backup) for backup in shop.backups] == [["rows", "photos"]]
+
+
+@with_shop
+async def test_dry_run_announces_backup_unless_deploy_builds_the_image(shop):
+    async def notices(project, **options) -> str:
+        intent = await shop.deployer.project("shop", DeployRequest(document=project, **options))
+        return " ".join((await shop.deployer.dry_run(intent)).notices)
+
+    project = release("web:2")
+    assert "backed up first, for up to 60 s" in await notices(project)
+    project["services"]["web"]["build"] = {"context": "."}
+    assert "backed up first" not in await notices(project, unbuilt=("web",))

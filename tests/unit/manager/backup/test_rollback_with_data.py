@@ -4,11 +4,23 @@ import asyncio
 
 import pytest
 
+from manager.backup.volumes.coming_specs import coming_view
 from manager.control.services import ServiceUpdate
+from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete
 from shoal.model.data_work import BackupRule
-from shoal.model.errors import Conflict, NotFound
+from shoal.model.defaults import image_of
+from shoal.model.errors import Conflict, NotFound, PermissionDenied
+from shoal.model.shoal_labels import JOB_SCHEDULE
+from tests.unit.manager.apps.app_cluster import after
+from tests.unit.manager.apps.test_rollout_rights import (
+    DEPLOYER,
+    account,
+    caller,
+    change_account,
+)
+from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
 from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.migrating_app import release, with_shop
 
@@ -68,7 +80,7 @@ async def test_retried_update_that_was_rolled_back_keeps_first_backup(shop):
 async def test_earlier_release_that_fails_is_not_rolled_back_to_newer_one(shop):
     await shop.update()
     shop.broken = "1"
-    assert not (await shop.roll_back()).succeeded
+    assert "web failed; its data was replaced. To return" in (await shop.roll_back()).summary
     assert not (await shop.update("other:1", BackupRule.NONE)).succeeded
     await asyncio.sleep(60)
     assert shop.starts == {("1", "rows")}
@@ -108,6 +120,7 @@ async def test_app_stays_stopped_after_partial_swap_until_retry(shop):
     await shop.update()
     assert "finish with `shoal rollback shop 1 --with-data" in (await break_swap(shop)).summary
     await asyncio.sleep(HOUR)
+    assert "--with-data" in shop.apps.problems()["data/shop"].actions[0].command
     await assert_locked(shop, "may be partly replaced")
     assert (shop.state, shop.starts) == (("web:2", "rows"), set())
     assert (await shop.roll_back(version=1)).succeeded
@@ -164,3 +177,100 @@ async def test_version_without_backup_is_refused(shop):
         await shop.roll_back()
     with pytest.raises(NotFound, match="has no backup '2"):
         await shop.roll_back(backup=shop.backups[0].id)
+
+
+@with_shop
+async def test_new_leaders_finish_rollback_of_jobs_and_recreated_services(shop):
+    def others(tag: int, mode: str) -> dict:
+        every_minute = {"mode": "replicated-job", "labels": {JOB_SCHEDULE: "* * * * *"}}
+        return {
+            "cron": {"image": f"job:{tag}", "deploy": every_minute},
+            "log": {"image": f"log:{tag}", "deploy": {"mode": mode}},
+        }
+
+    assert (await shop.update("web:1", **others(1, "global"))).succeeded
+    shop.apps.disks.seconds = 70
+    async with changing_leaders(shop.cluster, 0.3):
+        assert (await shop.update(**others(2, "replicated"))).succeeded
+        assert (await shop.roll_back()).succeeded
+    await asyncio.sleep(120)
+    assert (shop.state, shop.stopped) == (OLD, set())
+    assert shop.starts == {("2", "migrated"), ("1", "rows")}
+
+
+@with_shop
+async def test_failed_migration_job_runs_after_backup_and_is_undone(shop):
+    def migrating(image: str) -> dict:
+        job = {**after(image, "db", "started"), "restart": "no"}
+        return {"migrate": job, "api": after("api", "migrate", "completed_successfully")}
+
+    assert (await shop.update("web:1", **migrating("once:1"))).succeeded
+    for _ in range(2):
+        assert "shop 2 --with-data" in (await shop.update(**migrating("crash:2"))).summary
+    assert (await shop.roll_back()).succeeded
+    assert (shop.state, shop.starts, shop.stopped) == (OLD, {("1", "rows")}, set())
+
+
+@with_shop
+async def test_rollback_supersedes_update_that_is_still_running(shop):
+    update = shop.cluster.start(shop.update("hung:2"))
+    await asyncio.sleep(40)
+    assert shop.data == "migrated"
+    assert (await shop.roll_back()).succeeded
+    assert "superseded" in (await update).summary
+    assert (shop.state, shop.starts) == (OLD, {("1", "rows")})
+
+
+@with_shop
+async def test_volume_of_down_node_is_restored_on_another_one(shop):
+    await shop.update()
+    await shop.apps.set_up(lost := shop.apps.home("shop_db"), is_up=False)
+    await asyncio.sleep(30)
+    assert "Volume shop_db moves to" in await shop.effects()
+    verdict = await shop.roll_back()
+    assert verdict.succeeded
+    assert "To return to the replaced data" not in verdict.summary
+    assert (shop.state, shop.apps.disks.contents[lost, "shop_db"]) == (OLD, "migrated")
+
+
+@with_shop
+async def test_dump_is_loaded_by_image_of_earlier_release(shop):
+    images = []
+
+    def after_rollout(app):
+        view = coming_view(shop.memory, shop.apps.manager.sealer, app)
+        images.append(image_of(view.service_named("shop_db").spec))
+        return shop.apps.disks
+
+    earlier = image_of(shop.cluster.service("db").spec)
+    await shop.update(db={**release("")["services"]["db"], "image": "app:2"})
+    shop.apps.disks.after_rollout = after_rollout
+    assert (await shop.roll_back()).succeeded
+    assert set(images) == {earlier}
+
+
+@pytest.mark.parametrize("name", ["db", "monitor"])
+def test_deployer_cannot_restore_into_or_stop_privileged_service(name):
+    @with_shop
+    async def run(shop):
+        service = release("")["services"].get(name, {"image": "app"})
+        others = {name: {**service, "cap_add": ["SYS_ADMIN"]}}
+        await shop.update("web:1", **others)
+        await shop.update(**others)
+        with acting_as(caller(*DEPLOYER, via="")), pytest.raises(PermissionDenied):
+            await shop.roll_back()
+
+    run()
+
+
+@with_shop
+async def test_present_release_starts_again_if_caller_loses_access(shop):
+    await shop.update()
+    await shop.apps.manager.create(account(*DEPLOYER))
+    with acting_as(caller(*DEPLOYER)):
+        rollback = await shop.rolling_back(lambda work: len(work.stopped) == 3)
+    await change_account(shop.cluster, account(*DEPLOYER), None)
+    assert "no longer has access" in (await rollback).summary
+    await asyncio.sleep(60)
+    assert (shop.state, shop.stopped) == (NEW, set())
+    assert shop.cluster.running("db")

@@ -16,6 +16,7 @@ from shoal.model.api.apps import (
     API_VERSION,
     ApiVersions,
     AppStatus,
+    DataRollbackPlan,
     DeployEvent,
     ServiceStatus,
     Verdict,
@@ -156,6 +157,15 @@ GIT = dict.fromkeys((git.SOURCE_STATUS, git.SOURCE_SET, git.SOURCE_SYNC), SOURCE
 APPS = [
     _rollout("deploy --name shop", api.APP_DEPLOY),
     _rollout("rollback shop", api.APP_ROLLBACK, UNVERIFIED),
+    Row(
+        "rollback shop --with-data --yes",
+        api.APP_DATA_ROLLBACK,
+        {
+            api.APP_DATA_ROLLBACK_PLAN: DataRollbackPlan(version=1),
+            api.APP_DATA_ROLLBACK: ROLLOUT,
+        },
+        "Done",
+    ),
     _rollout("update shop", api.APP_UPDATE),
     _rollout("promote shop", api.CANARY_PROMOTE),
     _rollout("abort shop", api.CANARY_ABORT),
