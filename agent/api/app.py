@@ -10,6 +10,7 @@ from agent.api.canary_probe import CanaryProbeHandlers
 from agent.api.cluster import ClusterGateway
 from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
+from agent.api.data_check import DataCheckHandlers
 from agent.api.events import EventHandlers
 from agent.api.hidden_files import HiddenFileHandlers
 from agent.api.host_addresses import HostAddressHandlers
@@ -85,6 +86,7 @@ def build(
         NetworkConnectHandlers(engine, gateway),
         PluginHandlers(engine.managed_plugins),
         HealthTrialHandlers(engine),
+        DataCheckHandlers(engine, images),
         HiddenFileHandlers(engine, images),
         HostAddressHandlers(),
         HostPathHandlers(engine.plugins),

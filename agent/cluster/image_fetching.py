@@ -239,6 +239,9 @@ class NodeImages:
         pinned = replace(reference, digest=holders.digest).full
         return await self._images.puller.describe(pinned, peers=holders.peers)
 
+    async def peers_with(self, name: str) -> Peers:
+        return (await self._find_holders(name)).peers
+
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
         """Return, by digest, the services that need this node's last copy of an image."""
         request = images_pb2.FindLastCopiesRequest(digests=digests)

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from typing import Protocol
 
 from agent.images.image import Image, RemoteDescriptor
-from agent.images.registry.endpoints import Endpoint
+from agent.images.registry.endpoints import Endpoint, Peers
 from shoal.common.pki.image_tickets import Signers
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import FailedPrecondition
@@ -46,6 +46,10 @@ class ClusterImages(Protocol):
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
         """Describe the newest image that got this name on another manager's host, if any."""
+        ...
+
+    async def peers_with(self, name: str) -> Peers:
+        """Return the hosts from which `NAME@DIGEST` can be read."""
         ...
 
     async def are_shared(self) -> bool:

@@ -24,7 +24,14 @@ from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import BlobStore, LostBlob
 from agent.images.downloads import Downloads, OnProgress
-from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platform_of
+from agent.images.image import (
+    Image,
+    ImageConfig,
+    Origin,
+    Progress,
+    RemoteDescriptor,
+    platform_of,
+)
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, fits
 from agent.images.progress import EXTRACTING, wait_reporter
@@ -236,6 +243,11 @@ class Pull:
             size=len(content),
             platforms=platforms,
         )
+
+    async def config(self, wanted: Platform) -> ImageConfig:
+        digest = (await self._find_manifest(wanted)).manifest.config.digest
+        content = await self._read_document(digest, self.repository.config)
+        return documents.parse_config(content).config or ImageConfig()
 
     async def fetch(self, target: PullTarget, work: Path) -> IncomingImage:
         """Download the blobs missing from the store into the directory `work`."""

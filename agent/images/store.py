@@ -25,7 +25,7 @@ from agent.images.from_records import (
     load_results,
     with_parents,
 )
-from agent.images.image import Image, Progress
+from agent.images.image import Image, ImageConfig, Progress
 from agent.images.local_images import LocalImages
 from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
@@ -35,6 +35,7 @@ from agent.images.settings import ImageSettings
 from agent.images.suspects import Suspect
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.clock import Clock
+from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
 
@@ -169,6 +170,19 @@ class ImageStore(LocalImages):
         progress(Progress(status=f"Digest: {target.named_digest}"))
         progress(Progress(status=f"Status: {status} {reference.familiar}"))
         return image
+
+    async def config_of(self, name: str, auth: RegistryAuth | None) -> ImageConfig:
+        """Read an image's configuration here, on another node or at its registry."""
+        reference = parse_reference(name).tagged()
+        try:
+            return self.find(name).config
+        except NotFound:
+            if reference.digest is None:  # a task may get another image, or must not pull
+                raise
+        cluster = self.other_hosts.find_cluster()
+        peers = await cluster.peers_with(name) if cluster is not None else NO_PEERS
+        async with self.puller.open(reference, auth, peers=peers) as pull:
+            return await pull.config(self.platform(None))
 
     async def _verify_present(self, image: Image, name: str, auth: RegistryAuth | None) -> None:
         """Verify an image that is pulled again. Reading a large one must not delay the pull."""

@@ -45,17 +45,21 @@ class NodeQueries:
         self._seconds = seconds
         self._connections = asyncio.Semaphore(_AT_ONCE)
 
-    async def get(self, node: NodeID, target: str) -> tuple[int, bytes]:
+    async def get(
+        self, node: NodeID, target: str, headers: Mapping[str, str] | None = None
+    ) -> tuple[int, bytes]:
         """Return the status and the body; raise `ClusterError` without a response."""
         try:
             async with self._connections, awake_timeout(self._seconds):
-                return await self._ask(node, target, {})
+                return await self._ask(node, target, headers or {})
         except TimeoutError as error:
             raise no_response(self._seconds) from error
 
-    async def read(self, node: NodeID, target: str, kind: type[T]) -> T:
+    async def read(
+        self, node: NodeID, target: str, kind: type[T], headers: Mapping[str, str] | None = None
+    ) -> T:
         """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
-        status, body = await self.get(node, target)
+        status, body = await self.get(node, target, headers)
         if status != HTTPStatus.OK:
             raise Unavailable(f"status {status}")
         try:

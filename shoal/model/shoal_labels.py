@@ -40,6 +40,7 @@ REPLACE = "shoal.replace"
 BACKUP_EXCLUDE = "shoal.backup.exclude"
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
+CHECK_DATA = "shoal.volumes.check"
 UNPIN_PATHS = "shoal.volumes.unpin"
 SHARE_VOLUMES = "shoal.volumes.share"
 COPIES = "shoal.volumes.copies"
@@ -205,6 +206,7 @@ OF_SERVICES: Mapping[str, Check] = {
     OVERLAP: _bool_correction,
     BACKUP_EXCLUDE: _exclusions_correction,
     ABANDON_VOLUMES: _hosts_correction,
+    CHECK_DATA: _bool_correction,
     PIN_VOLUMES: _bool_correction,
     UNPIN_PATHS: _paths_correction,
     SHARE_VOLUMES: _bool_correction,

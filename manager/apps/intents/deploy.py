@@ -76,6 +76,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         origin=request.origin or origin_of(request.written),
         commit=request.commit,
         confirmed=request.confirmed,
+        skip_data_check=request.skip_data_check,
         canary=request.canary,
         request_id=request.request_id,
         ingress_email=request.email,

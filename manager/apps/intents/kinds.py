@@ -44,6 +44,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         request_id: the same for each repetition of one request; empty if there is none.
         ingress_email: if not None, the rollout turns the ingress on for a first domain.
         is_from_git: a source's job asks for it, and no user is watching.
+        skip_data_check: an image that does not suit a database's files is only a warning.
         backup: whether the app's volumes are backed up before an image changes.
     """
 
@@ -54,6 +55,7 @@ class _Request(Struct, frozen=True, kw_only=True):
     request_id: str = ""
     ingress_email: str | None = None
     is_from_git: bool = False
+    skip_data_check: bool = False
     backup: BackupRule = BackupRule.NONE
     swap: DataSwap | None = None
 

@@ -59,6 +59,7 @@ def rollback_intent(view: View, version: AppVersion, request: RollbackRequest) -
         version=version.number,
         is_default=not request.version,
         confirmed=request.confirmed,
+        skip_data_check=request.skip_data_check,
         request_id=request.request_id,
     )
 

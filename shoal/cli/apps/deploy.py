@@ -55,6 +55,7 @@ _SWITCHES = {
     "--force-recreate": "replace tasks even if nothing has changed",
     "--no-backup": "do not back up the app's volumes before an image changes",
     "--no-cache": "build without the cache",
+    "--skip-data-check": "start PostgreSQL even if it would not open the existing files",
     "--pull": "always pull the latest base images",
 }
 

@@ -54,6 +54,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="ID",
         help="with --with-data: another of the version's backups in `shoal history`",
     )
+    parser.add_argument(
+        "--skip-data-check",
+        action="store_true",
+        help="start PostgreSQL even if it would not open the existing files",
+    )
     add_rollout_arguments(parser)
     add_app_argument(parser)
     set_action(parser, _main)
@@ -88,7 +93,10 @@ async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> V
         (image for entry in meant for image in entry.images.values()), say
     )
     request = RollbackRequest(
-        version=arguments.version, timeout=arguments.timeout, credentials=logins
+        version=arguments.version,
+        skip_data_check=arguments.skip_data_check,
+        timeout=arguments.timeout,
+        credentials=logins,
     )
     if arguments.with_data:
         wanted = DataRollbackRequest(**asdict(request), backup=arguments.backup)

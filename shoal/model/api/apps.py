@@ -67,6 +67,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         services: deploy only these and what they depend on; all if empty.
         no_deps: skip the dependencies of `services`.
         inactive_services: omitted from the document by profiles; they are not orphans.
+        skip_data_check: start a PostgreSQL image that would not open the existing files.
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         no_backup: do not back up the volumes before an image changes.
@@ -93,6 +94,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
     no_deps: bool = False
     inactive_services: tuple[str, ...] = ()
+    skip_data_check: bool = False
     remove_orphans: bool = False
     force_recreate: bool = False
     no_backup: bool = False
@@ -109,10 +111,11 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
     """Roll back to `version`; 0 means the newest earlier release that worked.
 
-    `confirmed` and `request_id` are as in `DeployRequest`.
+    `skip_data_check`, `confirmed` and `request_id` are as in `DeployRequest`.
     """
 
     version: int = 0
+    skip_data_check: bool = False
     timeout: int = 0
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
     confirmed: tuple[str, ...] | None = None

@@ -421,6 +421,10 @@ FLOATING_IP_REPORT = Route("GET", "/shoal/floating-ip", ADMIN)
 # GETs the URL of a service from the sides of its canary; answers the statuses by side
 CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
+# Answers the `ImageLaunch` of `image`, without pulling its layers
+IMAGE_LAUNCH = Route("GET", "/shoal/image-launch", ADMIN)
+# Answers the major versions at and below `directory` of `source`, a volume or host path
+POSTGRES_VERSIONS = Route("GET", "/shoal/postgres-versions", ADMIN)
 # Names files that the image has changed since `earlier`, but `path`'s volume hides
 HIDDEN_FILES = Route("GET", "/shoal/hidden-files/{id}", ADMIN)
 # Runs a health check before the first regular one; answers a `HealthCheck` or no content

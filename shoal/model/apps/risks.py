@@ -27,6 +27,7 @@ class RiskKind(StrEnum):
     OTHER_PROJECT = "other-project"
     APP_RENAMED = "app-renamed"
     IMAGE_CHANGED = "image-changed"
+    DATABASE_VERSION = "database-version"
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"

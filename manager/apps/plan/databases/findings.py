@@ -4,6 +4,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.host_paths import is_within
 from shoal.model.ids import NodeID
 
 
@@ -19,6 +21,17 @@ class Place(NamedTuple):
     type: str
     source: str
     directory: str = ""
+
+    @property
+    def description(self) -> str:
+        if self.type == "bind":
+            return f"host path {self.source}/{self.directory}".rstrip("/")
+        inside = f" (directory {self.directory})" if self.directory else ""
+        return f"volume {self.source}{inside}"
+
+    def contains(self, other: "Place") -> bool:
+        is_below = is_within(f"/{other.directory}", f"/{self.directory}")
+        return self.source == other.source and is_below
 
 
 class Mismatch(Struct, frozen=True, kw_only=True):
@@ -38,3 +51,10 @@ class Mismatch(Struct, frozen=True, kw_only=True):
     image_major: str
     pgdata: str
     new_place: Place | None
+
+
+class Findings(Struct, frozen=True, kw_only=True):
+    """The certain mismatches of a plan, and the changes that only may be harmful."""
+
+    mismatches: tuple[Mismatch, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()

@@ -47,6 +47,7 @@ from shoal.model.stored_causes import CLOSED_PORTS, Why
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
+from tests.unit.manager.apps.database_nodes import DatabaseNodes
 from tests.unit.manager.apps.node_files import NodeFiles
 
 APP = "shop"
@@ -111,6 +112,7 @@ class AppCluster:
         self.pulled: list[str] = []  # the names by digest of each image on a manager
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
+        self.databases = DatabaseNodes()
         self.node_files = NodeFiles(manager.memory)
         self.registry_headers: list[str] = []
         # Returns the status that a task gets instead of starting, if any.
@@ -211,6 +213,8 @@ class AppCluster:
     async def answer(
         self, node: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
+        if path.startswith(DatabaseNodes.PATHS):
+            return self.databases.answer(path)
         if path.startswith("/shoal/host-paths"):
             return self.node_files.answer(node, path)
         if path.startswith("/shoal/host-addresses"):

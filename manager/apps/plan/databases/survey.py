@@ -1,0 +1,152 @@
+"""Finds the databases that a plan would start on files of another version."""
+
+from collections.abc import Sequence
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.intents.kinds import Restore
+from manager.apps.plan.databases import wording
+from manager.apps.plan.databases.comparison import Comparison
+from manager.apps.plan.databases.evidence import Evidence
+from manager.apps.plan.databases.findings import Findings, Mismatch
+from manager.apps.plan.databases.servers import (
+    Product,
+    Server,
+    launch_settings,
+    may_be_postgres,
+    server_of,
+)
+from manager.apps.plan.databases.sites import Layout, Site, data_targets, sites_of
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.render.target import Target
+from manager.control.credentials import registry_auth_of
+from manager.control.image_logins import login_of
+from manager.control.operations import Operations
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from manager.view import View, adopted_volumes
+from shoal.common.aio.concurrent import run_all
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import image_of, image_registry
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import data_mounts
+
+
+async def survey_databases(
+    view: Tables, target: Target, plan: DeployPlan, operations: Operations, ask: AskAgent
+) -> Findings:
+    """Return the findings. No node is asked about a service that starts as it did before."""
+    steps = [step for step in plan.services if _needs_check(view, target, step)]
+    if not steps or isinstance(target.intent, Restore):
+        return Findings()
+    after = Draft(view)
+    after.apply((*plan.all_changes, *plan.placement_changes))
+    survey = _Survey(view, plan.services, operations, Evidence(operations.me, ask))
+    checks = (survey.check(step, site) for step in steps for site in sites_of(after, step))
+    found = dict.fromkeys(await run_all(checks))
+    return Findings(
+        mismatches=tuple(finding for finding in found if isinstance(finding, Mismatch)),
+        risks=tuple(finding for finding in found if isinstance(finding, RiskyChange)),
+    )
+
+
+def _needs_check(view: View, target: Target, step: ServiceStep) -> bool:
+    container, wanted = step.spec.task_template.container_spec, target.app.services
+    if step.action in (Action.KEEP, Action.REMOVE) or container is None:
+        return False
+    if step.spec.name in wanted and wanted[step.spec.name].awaits_build:
+        return False
+    if not any(data_targets(step.spec).values()) and not adopted_volumes(view, step.before):
+        return False
+    if step.before is None:
+        return may_be_postgres(container)
+    return _start_of(step.before.spec) != _start_of(step.spec)
+
+
+def _start_of(spec: ServiceSpec) -> tuple[object, ...]:
+    container = spec.task_template.container_spec
+    return container and launch_settings(container), data_targets(spec)
+
+
+class _Survey:
+    def __init__(
+        self,
+        view: View,
+        steps: Sequence[ServiceStep],
+        operations: Operations,
+        evidence: Evidence,
+    ) -> None:
+        self._view = view
+        self._steps = steps
+        self._sealer = operations.sealer
+        self._evidence = evidence
+
+    async def check(self, step: ServiceStep, site: Site) -> Mismatch | RiskyChange | None:
+        # The node has the old image, so other programs cost no request to a registry.
+        old_login, new_login = self._logins(step)
+        old = await self._server(site, site.old, old_login) if site.old else None
+        if old is None and not may_be_postgres(site.new.container):
+            return None
+        if (new := await self._server(site, site.new, new_login)) is None:
+            return None
+        comparison = Comparison(step.spec.name, site, old, new)
+        if new.product is Product.POSTGRES:
+            found = await self._of_postgres(step, comparison)
+        else:
+            found = (change := comparison.apparent_change()) and wording.downgrade(change)
+        if isinstance(found, Mismatch):
+            return found
+        if not found or not is_on(step.spec.labels, PIN_VOLUMES, default=True):
+            return None
+        return service_risk(RiskKind.DATABASE_VERSION, step.spec, found)
+
+    async def _server(self, site: Site, layout: Layout, login: str) -> Server | None:
+        image = await self._evidence.image(site.node, layout.container.image, login)
+        return server_of(layout.container, image)
+
+    def _logins(self, step: ServiceStep) -> tuple[str, str]:
+        """Return the logins for the old and the new image; none goes to another registry."""
+        if (service := step.before) is None:
+            return "", step.credentials
+        old, kept = login_of(self._view, self._sealer, service), ""
+        if image_of(service.spec).partition("@")[0] == image_of(step.spec).partition("@")[0]:
+            kept = old
+        elif image_registry(service.spec) == image_registry(step.spec):
+            kept = registry_auth_of(self._sealer, service)
+        return old, step.credentials or kept
+
+    async def _of_postgres(self, step: ServiceStep, comparison: Comparison) -> Mismatch | str:
+        """Return what is certain, or else the text of a risk; "" if all is well."""
+        node, new, places = comparison.site.node, comparison.new, comparison.places_to_read
+        answers = await run_all(self._evidence.versions(node, place) for place in places)
+        versions = {p: major for answer in answers for p, major in (answer or {}).items()}
+        change = comparison.apparent_change()
+        if None in answers and comparison.place not in versions:
+            return change and wording.unchecked(change, wording.why_unread(node))
+        if not new.version:
+            return wording.UNKNOWN_IMAGE if versions and comparison.has_other_image else ""
+        if (mismatch := comparison.mismatch(versions)) is None:
+            if not versions and change and (new.doubt or new.may_redirect):
+                return wording.unchecked(change, "its data directory is not known")
+            return ""
+        if not (doubt := comparison.doubt_about(mismatch) or self._preparer(step, mismatch)):
+            return mismatch
+        if (
+            mismatch.files_major == new.version
+            and not new.upgrades
+            and not comparison.has_moved
+        ):
+            return ""  # a script finds the files as it did before
+        return wording.doubtful(mismatch, node.hostname, doubt)
+
+    def _preparer(self, step: ServiceStep, mismatch: Mismatch) -> str:
+        """Name a dependency that writes to the files first, such as a job with pg_upgrade."""
+        awaited = {dependency.service for dependency in step.depends_on}
+        for other in self._steps:
+            sources = {storage.source for storage in data_mounts(other.spec).values()}
+            runs = other.spec.name in awaited and other.action is not Action.KEEP
+            if runs and mismatch.files.source in sources:
+                return f"service {short_name(other.spec)} may convert the files first"
+        return ""

@@ -1,0 +1,48 @@
+"""What the agents of an `AppCluster` answer about images and PostgreSQL's files."""
+
+from urllib.parse import parse_qsl
+
+from msgspec.json import encode
+from msgspec.structs import replace
+
+from shoal.model.api.image_launch import ImageLaunch
+from shoal.model.api.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
+from shoal.model.host_paths import is_within
+
+HOME = "/var/lib/postgresql"
+DATA = f"{HOME}/data"
+
+
+def official(major: float, *env: str, **changes) -> ImageLaunch:
+    """Return the configuration of the official image of PostgreSQL."""
+    volume, data = (HOME, f"{HOME}/{major}/docker") if major >= 18 else (DATA, DATA)
+    image = ImageLaunch(
+        env=(f"PG_MAJOR={major}", f"PGDATA={data}", *env),
+        entrypoint=("docker-entrypoint.sh",),
+        cmd=("postgres",),
+        volumes=(volume,),
+    )
+    return replace(image, **changes)
+
+
+class DatabaseNodes:
+    """`images` go by tag, or by tag and digest; `files` by source, and then by directory."""
+
+    PATHS = (IMAGE_LAUNCH.path(), POSTGRES_VERSIONS.path())
+
+    def __init__(self) -> None:
+        self.images = {f"postgres:{major}": official(major) for major in (9.6, *range(10, 20))}
+        self.files: dict[str, dict[str, str] | None] = {}
+        self.asked: list[dict[str, str]] = []
+
+    def answer(self, path: str) -> tuple[int, bytes]:
+        query = dict(parse_qsl(path.partition("?")[2], keep_blank_values=True))
+        self.asked.append(query)
+        if name := query.get("image"):
+            found = self.images.get(name) or self.images.get(name.partition("@")[0])
+        elif found := self.files.get(query["source"], {}):
+            top = f"/{query['directory']}"
+            found = {at: major for at, major in found.items() if is_within(f"/{at}", top)}
+        return (
+            (404, encode({"message": "not found"})) if found is None else (200, encode(found))
+        )
