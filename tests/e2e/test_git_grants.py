@@ -107,6 +107,11 @@ def test_login_serves_pulls_and_base_images_of_its_repositories_only(site, tmp_p
         assert shop.push(files)["State"] == "deployed"
         assert read(shop, "api", "cat /origin") == ["moved"]
 
+        publish(shop, f"{registry}/api:1", "updated")
+        assert "shoal update" in shop.shoal("outdated", "shop")
+        shop.shoal("update", "shop")
+        assert read(shop, "api", "cat /origin") == ["updated"]
+
         shop.shoal("git", "revoke", "shop", f"--login={registry}/api")
         publish(shop, f"{registry}/api:2", "two")
         newer = compose(web={"build": "."}, api={"image": f"{registry}/api:2"})

@@ -41,7 +41,7 @@ from manager.apps.plan.placement.plan import has_placement, paths_to_survey, wit
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner
 from manager.apps.plan.privileges import (
-    check_granted_builds,
+    check_granted,
     check_prepared,
     check_privileges,
     sources_of_deployer,
@@ -128,7 +128,7 @@ class Pipeline:
         with planning(context := PlanContext(is_dry_run, intent.credentials)):
             await operations.checks.admit(plan.all_changes)
             await check_privileges(before, operations, target, plan)
-            await check_granted_builds(operations, rendered.state, target)
+            await check_granted(before, operations, rendered.state, target, plan)
             await check_prepared(operations, target, plan, context)
         await check_node_versions(self._memory, plan, ask)
         plan = await self._placed(view, target, plan)

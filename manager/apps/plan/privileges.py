@@ -21,10 +21,12 @@ from shoal.common.engine_http.callers import acting_as, caller_apps, current_cal
 from shoal.model.access.api import Role
 from shoal.model.access.image_names import images_of
 from shoal.model.apps.names import built_image_name
+from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied
 from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.spec.service import ServiceSpec
 
 
 async def check_privileges(
@@ -54,21 +56,56 @@ async def check_privileges(
                 )
 
 
-async def check_granted_builds(operations: Operations, state: AppState, target: Target) -> None:
+async def check_granted(
+    view: Tables, operations: Operations, state: AppState, target: Target, plan: DeployPlan
+) -> None:
+    """Check what an admin would look at before a deploy, since none sees a push."""
+    if held_grants(view, current_caller()) is None:
+        return
+    after = Draft(view)
+    after.apply(plan.all_changes)
+    specs = (service.spec for service in target.app.services.values())
+    granted = [spec for spec in specs if operations.checks.known_privileges(after, spec)]
+    _check_external(operations, state, target, granted)
+    await asyncio.to_thread(_check_builds, state, target, granted)
+
+
+def _check_external(
+    operations: Operations, state: AppState, target: Target, granted: list[ServiceSpec]
+) -> None:
+    """Swarm's secrets and configs have no author, so only a privileged service vouches."""
+    app, checks = target.app, operations.checks
+    stored = (secret_name(app.name, key) for key in present(state.settings.stored.secrets))
+    known = {("secret", name) for name in (*stored, *(one.name for one in app.secrets))}
+    known |= {("config", one.name) for one in app.configs}
+    for running in operations.memory.services_of_app(app.name):
+        if checks.known_privileges(operations.memory, running.spec):
+            known.update(references_of(running.spec))
+    for spec in granted:
+        for kind, name in sorted(set(references_of(spec)) - known):
+            if kind != "network":
+                raise PermissionDenied(
+                    f"service {short_name(spec)} has grants, and would get the external {kind}"
+                    f" {name}, which a deployer may have created. Check it, and deploy this"
+                    " commit once as an admin with `shoal deploy`"
+                )
+
+
+def _check_builds(state: AppState, target: Target, granted: list[ServiceSpec]) -> None:
     """Keep deployers' variables out of all builds if a service with grants runs one of them.
 
     One build can be the image, the base or the cache of another service.
     """
     variables = present(state.settings.stored.variables)
     names = {name for name, entry in variables.items() if not entry.by_admin}
-    if not (names and held_grants(operations.memory, current_caller())):
+    if not names:
         return
     specs = [service.spec for service in target.app.services.values()]
     built = {built_image_name(target.app.name, short_name(spec)) for spec in specs}
     specs = [spec for spec in specs if any(i.familiar_name in built for i in images_of(spec))]
-    granted = [spec for spec in specs if await operations.checks.privileges(spec)]
+    granted = [spec for spec in granted if spec in specs]
     for spec in specs if granted else ():
-        uses = await asyncio.to_thread(state.finder.of, target.sources[spec.name], spec)
+        uses = state.finder.of(target.sources[spec.name], spec)
         for name in sorted(names & uses.at_deploy):
             raise PermissionDenied(
                 f"service {short_name(granted[0])} has grants, and the variable {name}, which"

@@ -11,6 +11,7 @@ from manager.control.image_logins import login_of
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.image_names import NameChanges
+from shoal.model.api.host_paths import PathKind
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound, PermissionDenied
@@ -23,7 +24,8 @@ from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
 from tests.unit.manager.git.git_cluster import GitCluster, deployed, with_git
 
-TOKEN, DEPLOYER = person("ci", "deployer", "shop"), person("dev", "deployer")
+TOKEN = replace(person("ci", "deployer", "shop"), via="")  # so it needs no stored account
+DEPLOYER = replace(TOKEN, name="dev", role="deployer")
 CLOCK = "volumes: ['/etc/localtime:/etc/localtime:ro']"
 GRANT = "host-path /etc/localtime:ro"
 MEDIA = "volumes: ['m:/m']", "volumes: {m: {name: media}}"
@@ -94,6 +96,8 @@ async def test_refusal_names_one_command_for_all_services(app: Source):
         "device /dev/zero:r",
     }
     await app.grant(*words[1:])
+    assert "correct the path" in await app.push(text)
+    app.cluster.node_files.put("/dev/zero", "m2", kind=PathKind.DEVICE)
     assert await app.push(text) == ""
     assert await app.push(text.replace("v1", "v2")) == ""
     assert await app.push(compose("")) == ""
@@ -295,3 +299,21 @@ async def test_each_repository_has_its_own_login_which_only_the_source_stores(ap
     assert [login and login.username for login in logins] == ["ada", "bob", None]
     assert not any(service.registry_auth for service in services)
     assert b"hunter22" not in msgspec.json.encode((shown, app.git.git.jobs))
+
+
+@pytest.mark.parametrize("kind", ["secret", "config"])
+def test_external_object_of_unknown_author_needs_an_admin_s_deploy(kind):
+    async def test(app: Source) -> None:
+        await app.grant(GRANT)
+        with acting_as(TOKEN):
+            await app.deploy(
+                compose(f"{kind}s: [k]", f"{kind}s: {{k: {{file: k}}}}"), {"k": "x"}
+            )
+        text = compose(
+            f"{CLOCK}, {kind}s: [k]", f"{kind}s: {{k: {{external: true, name: shop_k}}}}"
+        )
+        assert f"external {kind} shop_k" in await app.push(text)
+        await app.deploy(text)
+        assert await app.push(text.replace("v1", "v2")) == ""
+
+    with_source(test)()
