@@ -56,7 +56,9 @@ class OutdatedHandlers:
         return call.json(self._report(self._apps("")))
 
     def _apps(self, app: str) -> list[str]:
-        if app and not (caller_sees(app) and self._view.services_of_app(app)):
+        if app and not caller_sees(app):
+            raise NotFound("that is not one of your apps: `shoal ps` lists them")
+        if app and not self._view.services_of_app(app):
             raise NotFound(f"app {app} not found: `shoal ps` lists the apps")
         return [app] if app else list(filter(caller_sees, main_apps(self._view)))
 

@@ -25,7 +25,7 @@ Checks = Mapping[str, Mapping[str, ImageCheck]]
 
 
 async def check_apps(
-    operations: Operations, ask: AskAgent, apps: Sequence[str], *, fresh: bool = False
+    operations: Operations, ask: AskAgent, apps: Sequence[str], *, fresh: bool
 ) -> Checks:
     """Ask the registries through this manager's agent."""
     view = await asyncio.to_thread(tables_of, operations.memory.objects())

@@ -39,7 +39,7 @@ class DailyCheck:
             return None
         if daily.checked_at and abs(age := now - daily.checked_at) < INTERVAL:
             return min((INTERVAL - age).total_seconds(), _LONGEST_SLEEP)
-        checks = await check_apps(self._operations, self._ask, main_apps(view))
+        checks = await check_apps(self._operations, self._ask, main_apps(view), fresh=True)
         await self._commit.write_each("image check", saving(view, checks, now))
         images = [image for image in image_statuses(view, checks) if image.checked_at]
         await self._commit.write_decided("image summary", lambda: self._summary(images, now))

@@ -31,6 +31,7 @@ from scripts.benchmarks import (
     mesh,
     names,
     network,
+    outdated,
     overload,
     reboot,
     redeploys,
@@ -98,6 +99,7 @@ def main() -> int:
         ("floating-ip", _add_floating_ip_flags),
         ("git", _add_git_flags),
         ("ingress", _add_ingress_flags),
+        ("outdated", _add_outdated_flags),
         ("overload", _add_overload_flags),
         ("reboot", _add_reboot_flags),
         ("release", _add_release_flags),
@@ -167,6 +169,11 @@ def _add_git_flags(parser: argparse.ArgumentParser) -> None:
     parser.description = git.__doc__
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument("--branches", type=partial(_number_in, range(1001)), default=50)
+
+
+def _add_outdated_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = outdated.__doc__
+    parser.add_argument("--apps", type=partial(_number_in, range(1, 101)), default=30)
 
 
 def _add_overload_flags(parser: argparse.ArgumentParser) -> None:
@@ -312,6 +319,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "beside-build": lambda arguments: beside_build.beside_build(arguments.rounds),
     "git": lambda arguments: git.git(arguments.rounds, arguments.branches),
+    "outdated": lambda arguments: outdated.outdated(arguments.apps),
     "overload": lambda arguments: overload.overload(
         arguments.percent / 100, arguments.minutes, arguments.apps
     ),

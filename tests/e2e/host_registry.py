@@ -28,11 +28,12 @@ def registry_on(
     config.write_text(text.format(root=directory, address=address))
     (directory / "users").write_text(_USERS)
     enter = ("ip", "netns", "exec", cluster.hosts[host]["netns"])
-    server = subprocess.Popen(
-        [*enter, "docker-registry", "serve", str(config)],
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-    )
+    with (directory / "access.log").open("a") as log:
+        server = subprocess.Popen(
+            [*enter, "docker-registry", "serve", str(config)],
+            stdout=log,
+            stderr=subprocess.DEVNULL,
+        )
     look = [*enter, "curl", "-s", f"http://{address}/v2/"]
     try:
         eventually(

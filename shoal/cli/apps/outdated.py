@@ -83,10 +83,17 @@ def _print_images(images: Sequence[ImageStatus], *, with_times: bool) -> None:
     headings = "SERVICE", "IMAGE", "STATE", *["CHECKED"] * with_times, "AVAILABLE"
     print_table(headings, map(row, images))
     print(f"\n{counts_text(images)}.")
+    if not with_times and any(map(_has_cached_list, images)):
+        print("Tag lists are up to 10 minutes old; --no-cache fetches them again.")
     if any(image.tag_moved and not image.note for image in images):
         print("To deploy a new digest, run `shoal update APP`.")
     if any(image.newest for image in images):
         print("To use a newer version, change the tag in the Compose file and deploy.")
+
+
+def _has_cached_list(image: ImageStatus) -> bool:
+    listed, checked = image.tags_listed_at, image.checked_at
+    return listed is not None and checked is not None and listed < checked
 
 
 async def _set_daily(client: Client, arguments: argparse.Namespace) -> int:

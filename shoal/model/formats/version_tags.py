@@ -21,6 +21,9 @@ _PRE_RELEASE = re.compile(
     r"(?<=\d)[-.]?(alpha|beta|rc|(?<=\d)[ab](?=\d))[-.]?(\d*)(?=-|$)", re.IGNORECASE
 )
 _DOTTED = re.compile(r"\d+(\.\d+)+")
+_VERSION = re.compile(r"\d+(\.\d+)*")
+_VARIANT = re.compile(r"#-(pg|postgres|php|py|python|node|jdk|jre|java)-?#")
+"""A suffix that must not go back. Others are revisions, which begin anew with each version."""
 _YEARS = range(2000, 2100)
 
 
@@ -29,7 +32,7 @@ class _Version(Struct, frozen=True):
 
     Attributes:
         flavor: the numbers before a dotted version, as in `pg16-2.1`. They must stay.
-        numbers: the version, and then the numbers of its suffix.
+        suffix: the numbers after the version, as in `1.2-alpine3.19`.
         stage: orders the pre-releases of one version.
     """
 
@@ -37,6 +40,7 @@ class _Version(Struct, frozen=True):
     flavor: tuple[int, ...]
     numbers: tuple[int, ...]
     stage: tuple[int, int]
+    suffix: tuple[int, ...]
 
 
 def is_version(tag: str) -> bool:
@@ -53,18 +57,24 @@ def newer_versions(tag: str, tags: Iterable[str]) -> tuple[str, str]:
     if (own := _parse(tag)) is None:
         return "", ""
     newer = sorted(
-        (version.numbers, version.stage, name)
+        (version.numbers, version.stage, version.suffix, name)
         for name in tags
         if (version := _parse(name)) is not None and _follows(own, version)
     )
-    in_major = [name for numbers, _, name in newer if numbers[0] == own.numbers[0]]
-    return in_major[-1] if in_major else "", newer[-1][2] if newer else ""
+    # `2.15-pg16` is a smaller step from `2.14-pg16` than `2.15-pg17`.
+    in_major = [
+        (numbers, stage, suffix == own.suffix, suffix, name)
+        for numbers, stage, suffix, name in newer
+        if numbers[0] == own.numbers[0]
+    ]
+    return max(in_major)[-1] if in_major else "", newer[-1][-1] if newer else ""
 
 
 def _follows(own: _Version, other: _Version) -> bool:
     return (
         (other.shape, other.flavor) == (own.shape, own.flavor)
-        and (other.numbers, other.stage) > (own.numbers, own.stage)
+        and (other.numbers, other.stage, other.suffix) > (own.numbers, own.stage, own.suffix)
+        and (other.suffix >= own.suffix or not _VARIANT.search(own.shape))
         and (other.stage == _RELEASED or own.stage != _RELEASED)
         and _is_same_scheme(own.numbers[0], other.numbers[0])
     )
@@ -76,18 +86,22 @@ def _is_same_scheme(major: int, other: int) -> bool:
 
 
 def _parse(tag: str) -> _Version | None:
-    text, stage = "".join(map(_without_other_digits, _PARTS.split(tag))), _RELEASED
+    text, stage = (
+        "".join(map(_without_other_digits, _PARTS.split(tag.replace("x86_64", "x8664")))),
+        _RELEASED,
+    )
     if early := _PRE_RELEASE.search(text):
         stage = _STAGES[early[1].lower()], int(early[2] or 0)
         text = text[: early.start()] + text[early.end() :]
     dotted = None if text.removeprefix("v")[:1].isdigit() else _DOTTED.search(text)
-    start = dotted.start() if dotted else 0
-    flavor, numbers = (
-        tuple(map(int, _NUMBER.findall(part))) for part in (text[:start], text[start:])
-    )
-    if not numbers or text.startswith(("pr-", "mr-", "sha-", "sha256-")):
+    version = dotted or _VERSION.search(text)
+    if version is None or text.startswith(("pr-", "mr-", "sha-", "sha256-")):
         return None
-    return _Version(_NUMBER.sub("#", text), flavor, numbers, stage)
+    flavor, numbers, suffix = (
+        tuple(map(int, _NUMBER.findall(part)))
+        for part in (text[: version.start()], version[0], text[version.end() :])
+    )
+    return _Version(_NUMBER.sub("#", text), flavor, numbers, stage, suffix)
 
 
 def _without_other_digits(part: str) -> str:

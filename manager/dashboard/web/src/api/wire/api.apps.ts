@@ -156,6 +156,7 @@ export interface HistoryEntry {
   Person?: string;
   Commit?: Commit | null;
   Release?: number;
+  Backups?: HistoryBackup[];
   Behind?: string[];
 }
 
@@ -164,4 +165,11 @@ export interface Commit {
   Message?: string;
   Author?: string;
   IsDirty?: boolean;
+}
+
+export interface HistoryBackup {
+  ID: string;
+  Before: number;
+  TakenAt: string;
+  KeptUntil: string;
 }

@@ -2,7 +2,6 @@
 import { call, post } from "@/api/client";
 import { usePolled } from "@/api/useGet";
 import type { ImageStatus, OutdatedReport } from "@/api/wire/api.outdated";
-import { sentence } from "@/format";
 import { link } from "@/router";
 import {
   ActionButton,
@@ -32,7 +31,9 @@ function Available({ TagMoved, NewestInMajor, Newest, State, Note, Error }: Imag
   const remark = Error || ((TagMoved || State === "skipped") && Note);
   return (
     <>
-      {[...updates].join(", ")} {remark && <span class="muted">{withCode(sentence(remark))}</span>}
+      {[...updates].join(", ")}
+      {remark && updates.size > 0 && "; "}
+      {remark && <span class="muted">{withCode(remark)}</span>}
     </>
   );
 }
@@ -66,7 +67,7 @@ export default function Updates() {
         label="Check now"
         kind="primary"
         needs="deployer"
-        run={() => post(ROUTE, {}).then(report.reload)}
+        run={() => post(ROUTE, { NoCache: true }).then(report.reload)}
       />
     </>
   );
