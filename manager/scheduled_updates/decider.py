@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.intents.update import is_updating, why_busy
+from manager.apps.records.busy_apps import is_updating, why_busy
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.rejected_images import rejected_images

@@ -9,12 +9,13 @@ from manager.agents.node_queries import AskAgent
 from manager.agents.tag_lookups import TagQueries
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.intents.kinds import UpdateImages
-from manager.apps.intents.update import UpdateChoice, why_busy
+from manager.apps.intents.update import UpdateChoice
 from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.records.busy_apps import why_busy
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.state.followed_tags import followed_tags
 from manager.apps.status.app import app_status
-from manager.control.image_logins import login_of
+from manager.control.image_logins import login_of, source_login
 from manager.control.operations import Operations
 from manager.store.tables import tables_of
 from manager.view import View
@@ -102,8 +103,13 @@ class _MovedTags:
     async def _pin(self, app: AppSpec) -> None:
         view, me = self._view, self._operations.me
         running = list(filter(None, map(view.service_named, app.services)))
-        stored = (login_of(view, self._operations.sealer, service) for service in running)
-        login = next(filter(None, (*credentials_of(app, self._logins).values(), *stored)), "")
+        sealer = self._operations.sealer
+        logins = (  # in the order of a deploy
+            source_login(view, sealer, running[0].spec),
+            *credentials_of(app, self._logins).values(),
+            *(login_of(view, sealer, service) for service in running),
+        )
+        login = next(filter(None, logins), "")
         present = {
             image: await TagQueries(self._ask_agent, me).present(image, login)
             for image in dict.fromkeys(image_of(service.spec) for service in running)

@@ -1,4 +1,4 @@
-"""Chooses the services of an `UpdateImages`, and tells when it must wait. Pure."""
+"""Chooses the services of an `UpdateImages`. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -7,39 +7,16 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.records.busy_apps import is_updating, why_busy
 from manager.apps.records.rejected_images import has_failed, rejected_images
-from manager.apps.records.versions import running_rollout
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import FollowedTag
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import AppRestore
-
-
-def why_busy(view: View, app: str) -> str:
-    """Return what an update would interrupt, with advice; "" if it may begin."""
-    if (rollout := running_rollout(view, app)) is not None:
-        version = f"version {rollout.app_version} of {app}"
-        if rollout.is_held:
-            return (
-                f"{version} is held as a canary or preview: run `shoal promote {app}` or"
-                f" `shoal abort {app}` first"
-            )
-        return f"{version} is still being deployed: try again when that has ended"
-    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
-        return f"{app} is being restored: try again when that has ended"
-    return ""
-
-
-def is_updating(view: View, app: str) -> bool:
-    """Whether tasks are being replaced, as after `docker stack deploy` or a restart."""
-    running = (one for one in view.services_of_app(app) if not is_stopped(view, one))
-    return any(update_state(service) in IN_PROGRESS for service in running)
 
 
 def check_update(view: View, update: UpdateImages) -> None:
