@@ -63,6 +63,7 @@ async def update_intent(
         intent,
         app=replace(intent.app, notices=(*intent.app.notices, *sorted(tags.notices))),
         credentials=credentials_of(intent.app, request.credentials),
+        skip_data_check=request.skip_data_check,
         confirmed=() if is_scheduled else request.confirmed,
         request_id=request.request_id,
         backup=BackupRule.NONE if request.no_backup else backup,

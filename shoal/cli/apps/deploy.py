@@ -31,7 +31,7 @@ from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report, warn
 from shoal.cli.apps.review_deploy import ReviewDeploy
-from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
@@ -55,7 +55,6 @@ _SWITCHES = {
     "--force-recreate": "replace tasks even if nothing has changed",
     "--no-backup": "do not back up the app's volumes before an image changes",
     "--no-cache": "build without the cache",
-    "--skip-data-check": "start PostgreSQL even if it would not open the existing files",
     "--pull": "always pull the latest base images",
 }
 
@@ -126,6 +125,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for flag, meaning in _SWITCHES.items():
         add(flag, action="store_true", help=meaning)
     add_canary_arguments(parser, can_hold=True)
+    add_skip_data_check(parser)
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
     parser.set_defaults(action=_run)

@@ -17,7 +17,7 @@ from shoal.cli.apps.history import version_number
 from shoal.cli.apps.json_result import add_json_result
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
-from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.confirmation import confirm_plan
@@ -54,11 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="ID",
         help="with --with-data: another of the version's backups in `shoal history`",
     )
-    parser.add_argument(
-        "--skip-data-check",
-        action="store_true",
-        help="start PostgreSQL even if it would not open the existing files",
-    )
+    add_skip_data_check(parser)
     add_rollout_arguments(parser)
     add_app_argument(parser)
     set_action(parser, _main)

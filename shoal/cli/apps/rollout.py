@@ -37,6 +37,14 @@ from shoal.model.apps.warnings import is_warning
 from shoal.model.errors import ClusterError, Unavailable
 
 
+def add_skip_data_check(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--skip-data-check",
+        action="store_true",
+        help="start PostgreSQL even if it would not open the existing files",
+    )
+
+
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
     add_yes_argument(parser)
     add_progress_arguments(parser)

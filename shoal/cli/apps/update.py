@@ -8,7 +8,7 @@ from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.lifecycle import add_targets_argument, selected_services
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import roll_out
-from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import set_action
@@ -24,6 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--no-backup", action="store_true", help="do not back up the app's volumes first"
     )
+    add_skip_data_check(parser)
     add_rollout_arguments(parser)
     set_action(parser, _main)
     add_json_result(parser)
@@ -36,6 +37,7 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
     request = UpdateRequest(
         services=services,
         timeout=arguments.timeout,
+        skip_data_check=arguments.skip_data_check,
         no_backup=arguments.no_backup,
         credentials=await credentials_for(images, say),
     )

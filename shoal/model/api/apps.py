@@ -144,6 +144,7 @@ class UpdateRequest(SwarmJSON, frozen=True, kw_only=True):
 
     services: tuple[str, ...] = ()
     no_backup: bool = False
+    skip_data_check: bool = False
     timeout: int = 0
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
     confirmed: tuple[str, ...] | None = None

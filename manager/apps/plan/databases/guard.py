@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import Deploy, Intent, Rollback
+from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, UpdateImages
 from manager.apps.plan.databases import wording
 from manager.apps.plan.databases.findings import Findings
 from manager.apps.plan.planner import DeployPlan
@@ -18,30 +18,33 @@ from shoal.model.volume_backups import AppRestore
 def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> DeployPlan:
     """Return the plan with the findings as risks or warnings, or raise `InvalidArgument`."""
     specs = {step.spec.name: step.spec for step in plan.services}
-    swapped = specs.keys() & (intent.swap.bound if intent.swap else ())
+    is_rollback, swapped = isinstance(intent, Rollback), set[str]()
+    if intent.swap is not None:  # a rollback may also create a service on the restored data
+        swapped = {name for name in specs if is_rollback or name in intent.swap.bound}
     exempt = {short_name(specs[name]) for name in swapped}
     overridden = {
         short_name(spec)
         for spec in specs.values()
         if intent.skip_data_check or not is_on(spec.labels, CHECK_DATA, default=True)
     }
-    risks, refusals = list(found.risks), []
+    risks, refusals = [risk for risk in found.risks if risk.service not in exempt], []
     awaited = _awaited_volumes(view, intent.app.name)
     for mismatch in found.mismatches:
-        if mismatch.service in swapped or mismatch.files.source in awaited:
+        is_swapped = mismatch.service in swapped
+        if (is_swapped and mismatch.files.type == "volume") or mismatch.files.source in awaited:
             continue
         node = view.node(mismatch.node_id)
         text = wording.problem(mismatch, node.hostname if node else mismatch.node_id)
         risk = service_risk(RiskKind.DATABASE_VERSION, specs[mismatch.service], text)
-        if risk.service in overridden or _is_restoring(view, intent.app.name):
+        if is_swapped or risk.service in overridden or _is_restoring(view, intent.app.name):
             risks.append(risk)
             continue
-        is_rollback = isinstance(intent, Rollback)
         advice = wording.advice(mismatch, intent.app.name, is_rollback=is_rollback)
+        if isinstance(intent, ChangeValues) and wording.can_upgrade(mismatch):
+            advice += ", after you have stored the value with --no-deploy"
         refusals.append(f"{risk.message}. {advice}. To start it anyway, {_override(intent)}")
     if refusals:
         raise InvalidArgument.listing(refusals)
-    risks = [risk for risk in risks if risk.service not in exempt]
     return replace(
         plan,
         risks=(*plan.risks, *(risk for risk in risks if risk.service not in overridden)),
@@ -63,6 +66,7 @@ def _awaited_volumes(view: View, app: str) -> set[str]:
 
 
 def _override(intent: Intent) -> str:
-    if isinstance(intent, Deploy | Rollback) and not intent.is_from_git:
+    is_update = isinstance(intent, UpdateImages) and not intent.is_scheduled
+    if is_update or (isinstance(intent, Deploy | Rollback) and not intent.is_from_git):
         return "use --skip-data-check"
     return f"give the service the label {CHECK_DATA}=false"

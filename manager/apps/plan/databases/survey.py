@@ -20,15 +20,16 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.control.credentials import registry_auth_of
-from manager.control.image_logins import login_of
+from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, image_registry
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
@@ -85,11 +86,11 @@ class _Survey:
 
     async def check(self, step: ServiceStep, site: Site) -> Mismatch | RiskyChange | None:
         # The node has the old image, so other programs cost no request to a registry.
-        old_login, new_login = self._logins(step)
+        old_login = self._login(step, step.before.spec) if step.before else ""
         old = await self._server(site, site.old, old_login) if site.old else None
         if old is None and not may_be_postgres(site.new.container):
             return None
-        if (new := await self._server(site, site.new, new_login)) is None:
+        if (new := await self._server(site, site.new, self._login(step, step.spec))) is None:
             return None
         comparison = Comparison(step.spec.name, site, old, new)
         if new.product is Product.POSTGRES:
@@ -106,16 +107,16 @@ class _Survey:
         image = await self._evidence.image(site.node, layout.container.image, login)
         return server_of(layout.container, image)
 
-    def _logins(self, step: ServiceStep) -> tuple[str, str]:
-        """Return the logins for the old and the new image; none goes to another registry."""
-        if (service := step.before) is None:
-            return "", step.credentials
-        old, kept = login_of(self._view, self._sealer, service), ""
-        if image_of(service.spec).partition("@")[0] == image_of(step.spec).partition("@")[0]:
-            kept = old
-        elif image_registry(service.spec) == image_registry(step.spec):
-            kept = registry_auth_of(self._sealer, service)
-        return old, step.credentials or kept
+    def _login(self, step: ServiceStep, spec: ServiceSpec) -> str:
+        """Return the login for a step's old or new image; none goes to another registry."""
+        registry, service = image_registry(spec), step.before
+        if step.credentials and image_registry(step.spec) == registry:
+            return step.credentials
+        of_source = caller_logins(self._view, self._sealer, app_of(spec.labels))
+        login = of_source(parse_reference(image_of(spec))) if registry else ""
+        if not login and service and image_registry(service.spec) == registry:
+            return registry_auth_of(self._sealer, service)
+        return login
 
     async def _of_postgres(self, step: ServiceStep, comparison: Comparison) -> Mismatch | str:
         """Return what is certain, or else the text of a risk; "" if all is well."""

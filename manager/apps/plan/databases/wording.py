@@ -39,20 +39,23 @@ def advice(mismatch: Mismatch, app: str, *, is_rollback: bool) -> str:
         if is_versioned and posixpath.join(HOME, mismatch.files.directory) == mismatch.pgdata:
             return f"Mount {mismatch.files.source} at {HOME}"
         return "Set PGDATA to the path at which the container has these files"
-    if is_rollback:
+    if is_rollback and mismatch.files.type == "volume":
         return (
             f"`shoal rollback {app} --with-data` also returns to the earlier data, if Shoal has"
             " kept it, and gives up all later writes"
         )
-    if float(mismatch.image_major) < float(mismatch.files_major):
-        return f"{keep}, or load a dump into a new volume"
-    if mismatch.files.type == "bind":
-        return f"{keep}, or load a dump into a new directory"
+    if not can_upgrade(mismatch):
+        return f"{keep}, or load a dump into a new volume or directory"
     is_outside = (
         mismatch.new_place is None or mismatch.new_place.source != mismatch.files.source
     )
     mount = f"mount the volume at {HOME} and " if is_versioned and is_outside else ""
     return f"{keep}, or {mount}convert the data with `shoal deploy --upgrade-data`"
+
+
+def can_upgrade(mismatch: Mismatch) -> bool:
+    is_newer = float(mismatch.image_major) > float(mismatch.files_major)
+    return is_newer and mismatch.files.type == "volume"
 
 
 def _versioned(mismatch: Mismatch) -> str:

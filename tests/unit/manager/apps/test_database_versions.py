@@ -1,8 +1,13 @@
 """Plans that would start a database on the files of another version."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.commands.deployer import Deployer
+from manager.apps.intents.kinds import DataSwap
+from shoal.model.api.apps import RollbackRequest
 from shoal.model.api.image_launch import ImageLaunch
 from shoal.model.changes import Update
 from shoal.model.defaults import image_of
@@ -305,3 +310,33 @@ async def test_downgrade_of_other_databases_is_risky(shop):
         assert "damage" not in " ".join(await shop.risks(db(older, at, "other")))
     await shop.deploy(db("mysql:9", "/dumps", command=["sh", "-c", "mysqldump"]))
     assert not await shop.risks(db("mysql:8", "/dumps", command=["sh", "-c", "mysqldump"]))
+
+
+@simulated
+async def test_refusal_leaves_a_running_deploy_alone(shop):
+    await running(shop)
+    deploying = shop.start(shop.deploy(db(16, environment={"TZ": "UTC"})))
+    await asyncio.sleep(0.5)
+    with pytest.raises(InvalidArgument, match=CANNOT_OPEN):
+        await shop.deploy(db(17))
+    await deploying
+    assert shop.versions() == {1: "deployed", 2: "deployed"}
+
+
+@simulated
+async def test_rollback_with_data_is_risky_only_for_a_host_path(shop):
+    def both(major, key):
+        document = db(major, key=key)
+        document["services"] |= db(major, source="/srv/pg", key="bound")["services"]
+        return document
+
+    await shop.deploy(both(16, "db"))
+    await shop.deploy(both(17, "renamed"), remove_orphans=True)
+    shop.databases.files = {"shop_data": {"": "17"}, "/srv/pg": {"": "17"}}
+    deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
+    swap = DataSwap(
+        job="j", bound=("shop_renamed", "shop_bound"), retry="", change=lambda _: ()
+    )
+    intent = replace(await deployer.version(APP, RollbackRequest()), swap=swap)
+    risks = (await deployer.dry_run(intent)).risks
+    assert [risk.service for risk in risks if risk.kind == "database-version"] == ["bound"]
