@@ -1,5 +1,6 @@
 """Real PostgreSQL keeps running when a command would give it an image of another major."""
 
+import json
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import LOGIN, registry_on
 from tests.e2e.test_risky_changes import APP, Shell
 from tests.polling import eventually
+from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
@@ -52,7 +54,8 @@ def pair() -> Iterator[Cluster]:
         cluster.up(1, 1)
         for name in (images.POSTGRES, images.POSTGRES_17, images.POSTGRES_18):
             images.import_postgres(cluster, "m1", name)
-        yield cluster
+        with watchdog(cluster.run_directory("w1").parents[1], 1800):
+            yield cluster
     finally:
         cluster.sandbox("down")
 
@@ -104,6 +107,23 @@ def test_files_of_18_are_protected_after_the_app_is_removed(db: Database) -> Non
     assert f"Mount {APP}_data at {HOME}." in db.refused()
     db.use(images.POSTGRES_18, f"data:{HOME}")
     db.run("deploy")
+
+
+@pytest.mark.parametrize("kind", ["bound", "replicated"])
+def test_files_in_other_kinds_of_volumes_are_read(
+    db: Database, tmp_path: Path, kind: str
+) -> None:
+    (directory := tmp_path / "pg").mkdir()
+    settings = {
+        "bound": {"driver_opts": {"type": "none", "o": "bind", "device": str(directory)}},
+        "replicated": {"labels": {"shoal.volumes.copies": "2"}},
+    }
+    override = {"volumes": {kind: settings[kind]}}
+    (db.folder / "compose.override.yaml").write_text(json.dumps(override))
+    db.use(images.POSTGRES_17, f"{kind}:{DATA}", "m1")
+    db.run("deploy")
+    db.use(images.POSTGRES, f"{kind}:{DATA}", "m1")
+    assert "15 cannot open the files of PostgreSQL 17" in db.refused()
 
 
 def test_moved_tag_of_a_private_image_is_refused_for_a_host_path(

@@ -252,14 +252,16 @@ def node_of(node: NodeID, *, manager: bool = False) -> Node:
     )
 
 
-async def describe(made: Manager, node: NodeID, architecture: str = "x86_64") -> None:
+async def describe(
+    made: Manager, node: NodeID, architecture: str = "x86_64", plugins=()
+) -> None:
     """Write a node's description as its agent does."""
     report = NodeReport(
         description=NodeDescription(
             hostname=HOSTNAMES[node],
             platform=Platform(architecture=architecture, os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=4 << 30),
-            engine=EngineDescription(engine_version="28.2.2"),
+            engine=EngineDescription(engine_version="28.2.2", plugins=plugins),
         ),
         addr="10.0.0.1",
     )

@@ -9,6 +9,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.intents.kinds import DataSwap
 from shoal.model.api.apps import RollbackRequest
 from shoal.model.api.image_launch import ImageLaunch
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
@@ -16,6 +17,7 @@ from shoal.model.states import NodeState
 from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoreState
 from shoal.model.volumes.locations import AnonymousVolumes
+from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
 from tests.unit.manager.apps.database_nodes import DATA, HOME, official
 from tests.unit.manager.apps.test_risks import mount
@@ -333,6 +335,9 @@ async def test_rollback_with_data_is_risky_only_for_a_host_path(shop):
     await shop.deploy(both(16, "db"))
     await shop.deploy(both(17, "renamed"), remove_orphans=True)
     shop.databases.files = {"shop_data": {"": "17"}, "/srv/pg": {"": "17"}}
+    for node in list(shop.memory.nodes()):
+        await describe(shop.manager, node.id, plugins=(OWN_CAPABILITIES,))
+    await asyncio.sleep(1)
     deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
     swap = DataSwap(
         job="j", bound=("shop_renamed", "shop_bound"), retry="", change=lambda _: ()
