@@ -10,6 +10,7 @@ from contextlib import suppress
 from itertools import chain
 from operator import attrgetter
 
+import msgspec
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -25,12 +26,14 @@ from shoal.cli.apps.targets import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import add_json_argument
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import format_nanoseconds, parse_nanoseconds
 from shoal.common.error_text import printable
 from shoal.model.api.missing_answers import LINES, missing_answer
 from shoal.model.apps.names import service_name, service_prefixes
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.formats.json_names import FullJSON
 from shoal.model.formats.units import parse_long_duration
 from shoal.model.logs.search import LEVELS, LogEntry
 
@@ -38,6 +41,17 @@ _COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 _MAX_TAIL = 10**9
 _PART_BYTES = 1 << 20
 """Nodes send a longer line in parts."""
+
+
+class _JsonLine(FullJSON, frozen=True, kw_only=True):
+    time: str
+    service: str
+    replica: str
+    task_id: str
+    node: str
+    stream: str
+    level: str
+    text: str
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,6 +83,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("-t", "--timestamps", action="store_true", help="show timestamps")
     add("--no-log-prefix", action="store_true", help="do not print task names")
+    add_json_argument(parser, "print one JSON object for each line")
     add_app_argument(parser, short=False)
     add_connection_arguments(parser)
 
@@ -274,10 +289,27 @@ class _LogPrinter:
             name = self._names[task_id := _task_id(line)]
             if self._target.replica in ("", name) and task_id not in self._hidden:
                 self.has_printed = True
-                time = f"{line.time} ".encode() if self._arguments.timestamps else b""
-                text = _data(line).removesuffix(b"\n").removesuffix(b"\r")
-                sys.stdout.buffer.write(self._prefix(name) + time + text + b"\n")
+                sys.stdout.buffer.write(self._formatted(line, name) + b"\n")
         sys.stdout.buffer.flush()
+
+    def _formatted(self, line: LogEntry, name: str) -> bytes:
+        text = _data(line).removesuffix(b"\n").removesuffix(b"\r")
+        if not self._arguments.json:
+            time = f"{line.time} ".encode() if self._arguments.timestamps else b""
+            return self._prefix(name) + time + text
+        shown = _JsonLine(
+            time=line.time,
+            service=name.removesuffix(f".{line.host}")
+            if name.endswith(f".{line.host}")
+            else name.rpartition(".")[0],
+            replica=name,
+            task_id=_task_id(line),
+            node=line.host,
+            stream=line.stream,
+            level=line.level,
+            text=text.decode(errors="replace"),
+        )
+        return msgspec.json.encode(shown)
 
     def _prefix(self, name: str) -> bytes:
         if self._arguments.no_log_prefix:

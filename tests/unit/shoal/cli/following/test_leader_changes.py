@@ -4,6 +4,7 @@ import ast
 import asyncio
 import functools
 import gzip
+import json
 import re
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
@@ -265,3 +266,14 @@ def test_restore_does_not_pause_between_nodes_without_a_manager(shoal) -> None:
         assert monotonic() - began < 1  # virtual time
 
     assert shoal(row_of("restore")._replace(script={api.HOST_STATE: {}}, steps=steps))[0] == 0
+
+
+@pytest.mark.parametrize("name", ["deploy --name shop", "rollback shop"])
+@pytest.mark.parametrize(
+    ("fault", "code"), [(Fault.CTRL_C, "Interrupted"), (Fault.DROPPED, "Unavailable")]
+)
+def test_json_result_of_an_abandoned_rollout_is_unknown(name, fault, code, shoal) -> None:
+    row = row_of(name)._replace(command=f"{name} --json")
+    status, output, _ = shoal(row, last_poll(shoal(row)[2], row), fault, 3600)
+    result = json.loads(output.splitlines()[0])
+    assert (bool(status), result["Result"], result["Code"]) == (True, "unknown", code)
