@@ -29,6 +29,7 @@ from agent.api.networks.local_networks import LocalNetworks
 from agent.api.not_implemented import NotImplementedHandlers
 from agent.api.packages import PackageHandlers
 from agent.api.plugin_handlers import PluginHandlers
+from agent.api.port_forward import ForwardHandlers
 from agent.api.release import ReleaseHandlers
 from agent.api.remote_containers import ContainerRouter
 from agent.api.shares import ShareHandlers
@@ -75,6 +76,7 @@ def build(
         ContainerHandlers(engine, images.trust, images.names),
         StreamHandlers(engine, clock),
         ArchiveHandlers(engine),
+        ForwardHandlers(engine),
         ImageHandlers(images, engine, clock),
         new_images,
         ImageSharingHandlers(images, ReadAccess(images.other_hosts.signers, clock)),

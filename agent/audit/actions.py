@@ -13,7 +13,7 @@ from shoal.model.api.route import Route
 from shoal.model.errors import InvalidArgument
 
 _NAME_PARAMETERS = ("name", "names", "fromImage", "container", "t")
-_DETAIL_PARAMETERS = ("path", "repo", "tag", "signal")
+_DETAIL_PARAMETERS = ("path", "port", "repo", "tag", "signal")
 
 
 class _HostConfig(msgspec.Struct, frozen=True, rename="pascal"):

@@ -33,6 +33,7 @@ class Container:
         damage: why its record on disk is unusable. That file is then left as it is.
         delays: why the running container's volume or log is waiting for a plugin.
         execs: ids of its execs.
+        tunnels: how many `shoal forward` commands are connected to it.
         secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
         task_over: the container's task has ended or is stopping, so it must not restart.
@@ -53,6 +54,7 @@ class Container:
         self.health_trial: Trial | None = None
         self.delays: dict[str, str] = {}
         self.execs: set[str] = set()
+        self.tunnels = 0
         self.secret_env: tuple[str, ...] = ()
         self.backoff: timedelta | None = None
         self.cancel_restart = asyncio.Event()

@@ -118,7 +118,8 @@ class TrafficMeter:
         for task, keys in zip(tasks, inbound, strict=True):
             known = self._opened.get(task.id, {})
             self._opened[task.id] = opened = {key: known.get(key, now) for key in keys}
-            found[task.service_name] += self._execs(task) + sum(
+            found[task.service_name] += self._execs(task) + task.tunnels
+            found[task.service_name] += sum(
                 now - since >= _LASTING_SECONDS for since in opened.values()
             )
         return dict(+found)

@@ -41,6 +41,10 @@ GROUPS = {
         Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
         Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
         Verb("run", "shoal.cli.apps.run", "run a command in a new, one-off task of a service"),
+        Verb(
+            "forward", "shoal.cli.apps.forward", "forward a local port to a task of a service"
+        ),
+        Verb("cp", "shoal.cli.cp.command", "copy files to or from the tasks of a service"),
         Verb("scale", "shoal.cli.apps.scale", "change the number of replicas of services"),
         Verb("open", "shoal.cli.apps.open_app", "open an app in the browser"),
         Verb("outdated", "shoal.cli.apps.outdated", "show newer images for the apps"),

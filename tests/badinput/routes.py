@@ -286,6 +286,7 @@ _OF_AGENT = _VOLUME_ROUTES | {
     docker_routes.CONTAINER_ATTACH: _VICTIM,
     docker_routes.CONTAINER_ATTACH_WEBSOCKET: _VICTIM,
     docker_routes.CONTAINER_COMMIT: Example(given={"container": "nosuch"}),
+    docker_routes.CONTAINER_FORWARD: Example(target="victim", query=("port",)),
     docker_routes.CONTAINER_FILES: _VICTIM,
     docker_routes.ARCHIVE_STAT: _VICTIM,
     docker_routes.ARCHIVE_GET: _VICTIM,

@@ -1,20 +1,15 @@
 """`shoal exec`: runs a command in a task of a service, on any node."""
 
 import argparse
-import asyncio
 import contextlib
-import shlex
 import sys
 from collections.abc import Sequence
-from functools import partial
 
 from msgspec import Struct
 
 from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.apps.targets import (
-    Target,
-    find_target,
-    list_replicas,
     qualified_name,
     target_name,
 )
@@ -27,14 +22,9 @@ from shoal.cli.apps.terminal import (
     window,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.follower import Follower
 from shoal.cli.subcommands import set_action
-from shoal.common.aio.concurrent import first_error
-from shoal.common.aio.polling import Pace
 from shoal.common.engine_http.log_lines import LineSplitter
-from shoal.model.api.app_lifecycle import LifecycleRequest
-from shoal.model.api.shoal_routes import APP_START
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import Unavailable
 
 
 class _Created(Struct, frozen=True, rename="pascal"):
@@ -58,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _execute(client: Client, arguments: argparse.Namespace) -> int:
     name = await qualified_name(client, arguments, arguments.target)
-    container = await _find_container(client, name)
+    container = best_replica(await service_replicas(client, name)).container_id
     config = {
         "Cmd": arguments.program or ["sh"],
         "Env": variables(arguments),
@@ -92,41 +82,3 @@ async def _exit_code(client: Client, path: str) -> int:
     if code is None:
         raise Unavailable("the connection was closed; the command may still be running")
     return code
-
-
-async def _wake(client: Client, app: str, target: Target) -> None:
-    """Start a sleeping service; return once a task runs, without waiting for it to settle."""
-    from shoal.cli.apps.display import open_display
-    from shoal.cli.apps.rollout import RolloutClient
-
-    name = target.services[0].name
-    request = LifecycleRequest(services=(name,))
-    with open_display(f"Waking {app}/{name}", "auto") as display, first_error():
-        async with asyncio.TaskGroup() as group:
-            follow = RolloutClient(client, app).follow(APP_START, request, display)
-            start = group.create_task(follow, name="start")
-            follower = Follower("shoal ps", pace=partial(Pace, longest=0.25))
-            while not start.done():
-                replicas = await follower.poll(list_replicas, client, Target(target.services))
-                if any(one.is_wanted and one.state == "running" for one in replicas):
-                    start.cancel()
-                    break
-    if not start.cancelled() and not (verdict := start.result()).succeeded:
-        causes = (failure.message for failure in verdict.failures)
-        raise FailedPrecondition(": ".join((verdict.summary, *causes)))
-
-
-async def _find_container(client: Client, name: str) -> str:
-    target = await find_target(client, name)
-    if len(target.services) > 1:
-        choices = ", ".join(f"{name.rstrip('/')}/{service.name}" for service in target.services)
-        raise InvalidArgument(f"specify which service: {choices}")
-    if target.services and target.services[0].state == "asleep":
-        await _wake(client, name.partition("/")[0], target)
-    replicas = await Follower().ask(list_replicas, client, target)
-    live = [replica for replica in replicas if replica.is_live]
-    if not live:
-        raise FailedPrecondition(
-            f"no task of {name} is running: see shoal ps --all {shlex.quote(name)}"
-        )
-    return max(live, key=lambda each: (each.is_wanted, each.state == "running")).container_id

@@ -10,6 +10,7 @@ from collections.abc import Container, Sequence
 from datetime import datetime
 
 from msgspec import Struct
+from typing_extensions import override
 
 from shoal.cli.apps.app_selection import (
     app_flag,
@@ -25,6 +26,8 @@ from shoal.model.apps.names import service_key, service_name
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.service import ServiceSpec
+
+_LIVE, _UNWANTED = ("starting", "running"), ("shutdown", "remove")
 
 
 class _Container(SwarmJSON, frozen=True, kw_only=True):
@@ -72,10 +75,14 @@ class Replica(Struct, frozen=True, kw_only=True):
     error: str
     is_wanted: bool
 
+    @override
+    def __str__(self) -> str:
+        return f"{self.name} on {self.host}" if self.host else self.name
+
     @property
     def is_live(self) -> bool:
         """Whether the task's container runs; a task is `starting` until healthy."""
-        return bool(self.container_id) and self.state in ("starting", "running")
+        return bool(self.container_id) and self.state in _LIVE
 
 
 class Target(Struct, frozen=True):
@@ -223,6 +230,15 @@ async def node_names(client: Client) -> dict[str, str]:
     return {n.id: n.description.hostname for n in await client.get("/nodes", list[_Node])}
 
 
+async def is_serving(client: Client, replica: Replica) -> bool:
+    """Whether a task still runs, and is not being replaced."""
+    try:
+        task = await client.get(f"/tasks/{replica.task_id}", _Task)
+    except NotFound:
+        return False
+    return task.desired_state not in _UNWANTED and task.status.state in _LIVE
+
+
 async def list_replicas(client: Client, target: Target) -> list[Replica]:
     """Return the tasks by service and slot, the newest of a slot first."""
     names = {service.id: service.name for service in target.services}
@@ -239,7 +255,7 @@ async def list_replicas(client: Client, target: Target) -> list[Replica]:
             state=task.status.state,
             since=task.status.timestamp,
             error=task.status.err,
-            is_wanted=task.desired_state not in ("shutdown", "remove"),
+            is_wanted=task.desired_state not in _UNWANTED,
         )
         for task in tasks
     ]

@@ -106,13 +106,13 @@ async def _send_input(writer: asyncio.StreamWriter) -> None:
     loop = asyncio.get_running_loop()
     with writer.get_extra_info("socket").dup() as connection, contextlib.suppress(OSError):
         try:
-            while data := await _read_input():
+            while data := await read_input():
                 await loop.sock_sendall(connection, data)
         finally:
             writer.write_eof()
 
 
-async def _read_input() -> bytes:
+async def read_input() -> bytes:
     """Read standard input without making it non-blocking, which the shell would inherit."""
     # always true for files, which the loop cannot watch
     if select.select([_STDIN], [], [], 0)[0]:

@@ -50,6 +50,14 @@ class Client:
         with reminding(f"Still waiting for {self.url} to respond"):
             return await self.call("GET", path, kind, query=query)
 
+    async def head(self, path: str, *, query: Query) -> Mapping[str, str]:
+        """Return the headers of a response, with names in lower case."""
+        async with self._client.send(
+            Request("HEAD", build_target(path, query=query))
+        ) as response:
+            await _check_status(response)
+            return response.headers
+
     async def call(
         self,
         method: str,

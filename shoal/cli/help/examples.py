@@ -30,6 +30,10 @@ shoal exec shop/web sh
 shoal exec -u postgres shop/db psql
 shoal run web python manage.py migrate
 shoal run --app shop -e DEBUG=1 web sh
+shoal forward shop/db 5432
+shoal forward shop/web.2 8080:80
+shoal cp logo.png shop/web:/uploads/
+shoal cp shop/web:/uploads ./uploads
 shoal scale web=3 worker=2
 shoal scale shop/web=3
 shoal open

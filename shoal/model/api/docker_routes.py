@@ -98,6 +98,15 @@ CONTAINER_ATTACH_WEBSOCKET = Route(
     audit="container attach",
     scope=Scope.CONTAINER,
 )
+CONTAINER_FORWARD = Route(
+    "POST",
+    "/containers/{id}/forward",
+    DEPLOYER,
+    Check.CONTAINER,
+    stream=True,
+    hijacks=True,
+    scope=Scope.CONTAINER,
+)
 CONTAINER_COMMIT = Route(
     "POST", "/commit", DEPLOYER, Check.COMMITTED_CONTAINER, json=True, audit="container commit"
 )

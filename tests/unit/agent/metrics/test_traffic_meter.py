@@ -23,7 +23,9 @@ def container(service: str, command: tuple[str, ...] = ()) -> Any:
     config = SimpleNamespace(labels={SOURCE_LABEL: ""})
     record = SimpleNamespace(owner="t1", command=command, config=config, network="bridge")
     state = SimpleNamespace(running=True, pid=1)
-    return SimpleNamespace(id=service, service_name=service, record=record, state=state)
+    return SimpleNamespace(
+        id=service, tunnels=0, service_name=service, record=record, state=state
+    )
 
 
 class Node:

@@ -5,7 +5,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from shoal.cli.apps import exec as exec_command
+from shoal.cli.apps.forward import _Forwarder
+from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.backup.host_volume import wait_for_reboots
 from shoal.cli.client.api import Client
 from shoal.model.access.api import Invitation
@@ -147,7 +148,13 @@ def _rollout(command: str, route: Route, events: Lines = ROLLOUT) -> Row:
 
 
 async def _wake(client: Client) -> None:
-    assert await exec_command._find_container(client, "shop/web") == "c"
+    assert best_replica(await service_replicas(client, "shop/web")).container_id == "c"
+
+
+async def _forward_to_next_task(client: Client) -> None:
+    forwarder = _Forwarder(client, "shop/web", 80)
+    forwarder._tunnels["w2"] = "open"
+    assert (await forwarder._next())[0].task_id == "w2"
 
 
 QUEUED = BranchStatus(branch="main", app="shop", state="queued", commit=Commit(id="a" * 40))
@@ -189,6 +196,7 @@ APPS = [
         },
         steps=_wake,
     ),
+    Row("forward", None, {docker.TASK_LIST: (MOVED[:1], MOVED)}, steps=_forward_to_next_task),
 ]
 
 

@@ -1,0 +1,1 @@
+"""`shoal cp`: copies files to and from tasks, through the routes of `docker cp`."""

@@ -1,0 +1,224 @@
+"""`shoal cp`: copies to all replicas of a service, or from one."""
+
+import argparse
+import asyncio
+import os
+import posixpath
+import socket
+import stat
+import sys
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.display import say
+from shoal.cli.apps.live_replicas import best_replica, service_replicas
+from shoal.cli.apps.targets import Replica, qualified_name, target_name
+from shoal.cli.apps.terminal import read_input
+from shoal.cli.client.api import Client
+from shoal.cli.client.follower import on_interrupt
+from shoal.cli.cp.packing import pack
+from shoal.cli.cp.paths import Destination, Place, source_name
+from shoal.cli.cp.task_files import TaskFiles
+from shoal.cli.cp.unpacking import unpack
+from shoal.cli.subcommands import set_action
+from shoal.common.aio.concurrent import alongside
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+
+_STREAM = "-"
+
+
+class _Side(NamedTuple):
+    """An argument. A local path has no `service`."""
+
+    service: str
+    path: str
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    text = "[APP/]SERVICE[.REPLICA]:PATH, a local path, or - for a tar archive on standard"
+    add("source", type=_side, metavar="SOURCE", help=f"{text} input")
+    add("destination", type=_side, metavar="DESTINATION", help=f"{text} output")
+    add(
+        "-L",
+        "--follow-link",
+        action="store_true",
+        help="if SOURCE is a symlink, copy its target",
+    )
+    add_app_argument(parser)
+    set_action(parser, _copy, prepare=_check_sides)
+
+
+def _side(text: str) -> _Side:
+    service, colon, path = text.partition(":")
+    if not colon or text.startswith(("/", ".")):
+        service, path = "", text
+    elif path.encode(errors="ignore").decode() != path:
+        raise argparse.ArgumentTypeError("a path in a task must be UTF-8 text")
+    else:
+        target_name(service)
+    if not path:
+        raise argparse.ArgumentTypeError(f"{text!r} has no path")
+    return _Side(service, path)
+
+
+def _check_sides(arguments: argparse.Namespace) -> None:
+    if bool(arguments.source.service) == bool(arguments.destination.service):
+        raise InvalidArgument(
+            "one path must be local, and the other in a service, as in `shoal cp logo.png"
+            " shop/web:/uploads/`. Write ./ before a local path that has a colon"
+        )
+    if arguments.destination == _Side("", _STREAM) and sys.stdout.isatty():
+        raise InvalidArgument("- writes a tar archive: redirect the output to a file or a pipe")
+
+
+async def _copy(client: Client, arguments: argparse.Namespace) -> int:
+    source, destination = arguments.source, arguments.destination
+    name = await qualified_name(client, arguments, source.service or destination.service)
+    replicas = await service_replicas(client, name)
+    with on_interrupt("Interrupted. The copy may be incomplete."):
+        if destination.service:
+            return await _upload_to_all(client, replicas, arguments)
+        replica = best_replica(replicas)
+        if any(other.is_live and other.name != replica.name for other in replicas):
+            say(f"{name} has several replicas, whose files may differ. Reading {replica.name}.")
+        await _download(TaskFiles(client, replica.container_id), replica, arguments)
+    return 0
+
+
+def _skip(path: str) -> None:
+    say(f"warning: {path} is not copied: it is a socket, a device or a named pipe")
+
+
+async def _upload_to_all(
+    client: Client, replicas: list[Replica], arguments: argparse.Namespace
+) -> int:
+    wanted = [
+        replica for replica in replicas if replica.is_wanted and replica.state != "complete"
+    ]
+    if not wanted:
+        raise FailedPrecondition(f"{best_replica(replicas)} is stopping")
+    if arguments.source.path == _STREAM and len(wanted) > 1:
+        raise InvalidArgument(
+            f"standard input can go to only one replica: name it, such as {wanted[0].name}"
+        )
+    local, missed = _local_source(arguments), []
+    for replica in wanted:
+        try:
+            await _upload(client, replica, local, arguments)
+        except ClusterError as error:
+            say(f"shoal: cannot copy to {replica}: {error}")
+            missed.append(replica.name)
+    if 0 < len(missed) < len(wanted):
+        say(f"shoal: the copy is missing or incomplete in {', '.join(missed)}")
+    return int(bool(missed))
+
+
+class _Source(NamedTuple):
+    path: str
+    is_directory: bool
+
+
+def _local_source(arguments: argparse.Namespace) -> _Source | None:
+    if (written := arguments.source.path) == _STREAM:
+        return None
+    path = os.path.realpath(written) if arguments.follow_link else written
+    try:
+        kind = stat.S_IFMT(os.stat(written, follow_symlinks=arguments.follow_link).st_mode)
+    except OSError as error:
+        raise NotFound(f"cannot read {written}: {error.strerror}") from error
+    if kind not in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK):
+        raise InvalidArgument(f"{written} is not a file or a directory")
+    return _Source(path, kind == stat.S_IFDIR)
+
+
+async def _upload(
+    client: Client, replica: Replica, local: _Source | None, arguments: argparse.Namespace
+) -> None:
+    if not replica.is_live:
+        raise FailedPrecondition(f"its task is {replica.state}")
+    files = TaskFiles(client, replica.container_id)
+    destination = await files.resolve(arguments.destination.path)
+    if local:
+        place = destination.place_of(arguments.source.path, is_directory=local.is_directory)
+    elif destination.kind == "directory":
+        place = Place(destination.path, "")
+    else:
+        raise NotFound(f"there is no directory {destination.written}")
+    mount = await files.mount_type(place.path)
+    if local and local.is_directory and mount and place.name:
+        # A mount point's parent may be read-only.
+        inside = await files.resolve(place.path)
+        place = Place(place.path, "") if inside[1:] == (place.path, "directory") else place
+    await files.write(place.directory, _archive(local, place.name))
+    note = "" if mount else " (not in a volume: lost when the task is replaced)"
+    say(f"Copied to {place.path} in {replica}{note}")
+
+
+async def _archive(local: _Source | None, name: str) -> AsyncIterator[bytes]:
+    chunks = local and pack(local.path, name, _skip)
+    while data := await (asyncio.to_thread(next, chunks, b"") if chunks else read_input()):
+        yield data
+
+
+async def _download(files: TaskFiles, replica: Replica, arguments: argparse.Namespace) -> None:
+    source, written = arguments.source.path, arguments.destination.path
+    name = source_name(source)
+    if arguments.follow_link or not name or source.endswith("/"):
+        path = (await files.resolve(source)).path
+    else:
+        path = posixpath.join((await files.resolve(posixpath.dirname(source))).path, name)
+    await files.mount_type(path)
+    destination = None if written == _STREAM else _local_destination(written)
+    async with files.read(path if arguments.follow_link and name else source) as chunks:
+        if destination:
+            place = await _unpack(chunks, source, destination)
+            say(f"Copied from {replica} to {place.path}")
+            return
+        async for chunk in chunks:
+            sys.stdout.buffer.write(chunk)
+
+
+def _local_destination(written: str) -> Destination:
+    path = os.path.realpath(written)
+    try:
+        if Path(written).is_symlink() and not Path(written).is_dir():  # a copy may have made it
+            raise InvalidArgument(
+                f"{written} is a symlink to {path}: name that, or another file"
+            )
+        mode = Path(written).stat().st_mode
+    except FileNotFoundError:
+        return Destination(written, path, "missing")
+    except OSError as error:
+        raise FailedPrecondition(f"cannot write {written}: {error.strerror}") from error
+    if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
+        raise InvalidArgument(
+            f"{written} is not a file or a directory: use - for a tar archive"
+        )
+    return Destination(written, path, "directory" if stat.S_ISDIR(mode) else "file")
+
+
+async def _unpack(chunks: AsyncIterator[bytes], source: str, destination: Destination) -> Place:
+    """Unpack in a thread, which ends when its socket is closed."""
+    ours, theirs = socket.socketpair()
+    ours.settimeout(0)
+
+    def write_files() -> Place:
+        with theirs, theirs.makefile("rb") as stream:
+            place = unpack(stream, source, destination, _skip)
+            while stream.read(1 << 16):  # only the response's end shows that it is complete
+                pass
+            return place
+
+    async def feed() -> None:
+        with suppress(OSError):  # the thread has failed, and raises the reason
+            async for chunk in chunks:
+                await asyncio.get_running_loop().sock_sendall(ours, chunk)
+            ours.shutdown(socket.SHUT_WR)
+
+    with ours:
+        async with alongside(feed()):
+            return await asyncio.to_thread(write_files)

@@ -1,0 +1,143 @@
+"""Writes a container's tar stream to local files. Blocking.
+
+The archive is not trusted. Each directory below the destination is opened relative to its
+parent and never through a symlink, which also holds where names ignore case.
+"""
+
+import os
+import posixpath
+import shutil
+import tarfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import IO
+
+from shoal.cli.cp.paths import Destination, Place
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_PERMISSIONS = 0o777
+_BUFFER = 1 << 16
+
+
+def unpack(
+    stream: IO[bytes], source: str, destination: Destination, skip: Callable[[str], None]
+) -> Place:
+    """Write the archive of `source`. `skip` gets the names of devices and named pipes."""
+    path = destination.path
+    try:
+        with tarfile.open(fileobj=stream, mode="r|", bufsize=_BUFFER) as archive:
+            if (member := archive.next()) is None:
+                raise InvalidArgument(f"{source} is not a file or a directory")
+            if member.isdev():
+                raise InvalidArgument(f"{source} is a device or a named pipe")
+            place = destination.place_of(source, is_directory=member.isdir())
+            tree = _Tree(place, member.name)
+            while member is not None:
+                path = posixpath.join(place.directory, *tree.parts_of(member.name))
+                if member.isdev():
+                    skip(member.name)
+                else:
+                    tree.write(member, archive)
+                archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
+                member = archive.next()
+            tree.finish()
+    except OSError as error:
+        raise FailedPrecondition(f"cannot write {path}: {error.strerror}") from error
+    except (tarfile.TarError, ValueError, OverflowError) as error:
+        raise InvalidArgument(f"the archive of {source} is damaged: {error}") from error
+    return place
+
+
+def _split(name: str) -> list[str]:
+    return [part for part in name.split("/") if part not in ("", ".")]
+
+
+class _Tree:
+    """The files of one copy. The archive's first entry, `root`, gets the name of the place."""
+
+    def __init__(self, place: Place, root: str) -> None:
+        self._place, self._root = place, _split(root)
+        self._created: list[tuple[list[str], tarfile.TarInfo]] = []
+        self._written: set[tuple[int, int]] = set()
+
+    def parts_of(self, name: str) -> list[str]:
+        parts, depth = _split(name), len(self._root)
+        if ".." in parts or parts[:depth] != self._root:
+            raise InvalidArgument(f"the archive has {name!r}, which is outside of the copy")
+        return [*_split(self._place.name), *parts[depth:]]
+
+    @contextmanager
+    def _opened(self, parts: Sequence[str]) -> Iterator[int]:
+        directory = os.open(self._place.directory, _DIRECTORY)
+        try:
+            for part in parts:
+                parent, directory = directory, os.open(part, _DIRECTORY, dir_fd=directory)
+                os.close(parent)
+            yield directory
+        finally:
+            os.close(directory)
+
+    def write(self, member: tarfile.TarInfo, archive: tarfile.TarFile) -> None:
+        parts = self.parts_of(member.name)
+        if not parts and member.isdir():
+            return
+        *parents, name = parts
+        with self._opened(parents) as parent:
+            if not member.isdir():
+                self._replace(parent, name, member, archive)
+                return
+            try:
+                os.mkdir(name, 0o700, dir_fd=parent)
+                self._created.append((parts, member))
+            except FileExistsError:
+                os.close(os.open(name, _DIRECTORY, dir_fd=parent))
+
+    def _replace(
+        self, parent: int, name: str, member: tarfile.TarInfo, archive: tarfile.TarFile
+    ) -> None:
+        """Replace a file only once the new one is complete."""
+        with suppress(FileNotFoundError):
+            if _identity(parent, name) in self._written:
+                raise FailedPrecondition(
+                    f"{member.name} would replace another file of this copy, as on a disk that"
+                    " ignores case. Use - as the destination to get a tar archive"
+                )
+        new = f".shoal-cp-{os.urandom(8).hex()}"
+        try:
+            if member.issym():
+                os.symlink(member.linkname, new, dir_fd=parent)
+            elif member.islnk():
+                *parents, first = self.parts_of(member.linkname)
+                with self._opened(parents) as at:
+                    os.link(first, new, src_dir_fd=at, dst_dir_fd=parent, follow_symlinks=False)
+            elif content := archive.extractfile(member):
+                with open(
+                    new, "xb", opener=partial(os.open, mode=0o600, dir_fd=parent)
+                ) as file:
+                    shutil.copyfileobj(content, file)
+                    file.flush()
+                    _set_metadata(file.fileno(), member)
+            os.rename(new, name, src_dir_fd=parent, dst_dir_fd=parent)
+            self._written.add(_identity(parent, name))
+        finally:
+            with suppress(FileNotFoundError):
+                os.unlink(new, dir_fd=parent)
+
+    def finish(self) -> None:
+        """Give the new directories their modes, which may forbid writing."""
+        for parts, member in reversed(self._created):
+            with self._opened(parts) as directory:
+                _set_metadata(directory, member)
+
+
+def _identity(parent: int, name: str) -> tuple[int, int]:
+    found = os.lstat(name, dir_fd=parent)
+    return found.st_dev, found.st_ino
+
+
+def _set_metadata(descriptor: int, member: tarfile.TarInfo) -> None:
+    with suppress(PermissionError):  # FAT and some shares store none
+        os.utime(descriptor, (member.mtime, member.mtime))
+        os.chmod(descriptor, member.mode & _PERMISSIONS)
