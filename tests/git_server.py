@@ -68,10 +68,15 @@ class Repository:
         self.git("init", "--bare", "--initial-branch=main", str(self.bare))
         self.git("init", "--initial-branch=main")
 
-    def git(self, *words: str) -> str:
-        """Run git in the clone."""
+    def git(self, *words: str, text: str = "") -> str:
+        """Run git in the clone, with `text` as its input."""
         done = subprocess.run(
-            ["git", *words], cwd=self.work, env=_GIT, capture_output=True, check=False
+            ["git", *words],
+            cwd=self.work,
+            input=text.encode(),
+            env=_GIT,
+            capture_output=True,
+            check=False,
         )
         assert done.returncode == 0, done.stderr
         return done.stdout.decode().strip()
@@ -121,6 +126,7 @@ class GitServer:
         ca: the file with the certificate that HTTPS clients must trust.
         token: the password for HTTPS, with any user name.
         authorizations: the `Authorization` header of each HTTPS request, or "".
+        sent: the bytes of all HTTPS bodies.
         redirect: if set, HTTPS requests are redirected to this `https://HOST:PORT`.
     """
 
@@ -129,6 +135,7 @@ class GitServer:
         self.token = f"token-{os.urandom(12).hex()}"
         self.authorizations: list[str] = []
         self.redirect = ""
+        self.sent = 0
         self.ssh_port = self.https_port = 0
         self._namespace = namespace
         self._running = ExitStack()
@@ -221,7 +228,7 @@ class _Backend(BaseHTTPRequestHandler):
         is_public = Path(f"{git.root}{path.partition('.git/')[0]}.git/public").exists()
         if git.redirect:
             return self._respond(f"Status: 302\r\nLocation: {git.redirect}{self.path}")
-        if password != git.token and not is_public:
+        if password != git.token and (login or not is_public):  # as strict as GitLab
             return self._respond('Status: 401\r\nWWW-Authenticate: Basic realm="git"')
         variables = {
             "GIT_PROJECT_ROOT": str(git.root),
@@ -249,6 +256,7 @@ class _Backend(BaseHTTPRequestHandler):
         for name, value in (headers | {"Content-Length": str(len(content))}).items():
             self.send_header(name, value)
         self.end_headers()
+        self.server.git.sent += len(content)
         self.wfile.write(content)
 
     @override

@@ -53,7 +53,7 @@ _HOST_CONFIG = HostConfig(
     pids_limit=limits.PROCESSES,
     oom_score_adj=KILLED_FIRST,
     tmpfs={
-        _SCRATCH: f"size={limits.SCRATCH_BYTES},nr_inodes={limits.SCRATCH_FILES},mode=1777",
+        _SCRATCH: f"size={limits.SCRATCH_BYTES},nr_inodes={limits.SCRATCH_INODES},mode=1777",
         "/tmp": "size=16m,mode=1777",  # noqa: S108 - the container's own
     },
 )

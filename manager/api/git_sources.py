@@ -87,7 +87,7 @@ class GitHandlers:
             return relayed
         await self._requests.resume(app)
         sources = await self._leading(app)
-        await sources.look(app)
+        await sources.look(app, request.branch)
         if await self._requests.retry(app, request):
             await sources.settle()
         return call.json(self._status(existing_source(self._view, app)))

@@ -1,9 +1,10 @@
 """What the decider, the status and the requests all need to know of branches. Pure."""
 
+from collections.abc import Mapping
 from datetime import datetime
 from fnmatch import fnmatchcase
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
@@ -21,10 +22,20 @@ UNFINISHED = (*RUNNING, BranchState.RETRYING)
 
 
 class Poll(Struct, frozen=True):
-    """The leader's last look at a repository."""
+    """The leader's last look at a repository.
+
+    Attributes:
+        pushed: by branch, when the leader saw it change, or else the time of its commit.
+    """
 
     time: datetime
     result: Branches | Failed
+    pushed: Mapping[str, datetime] = field(default_factory=dict)
+
+    def suits(self, source: GitSource) -> bool:
+        """A source without a branch needs a poll that has asked for the default one."""
+        result = self.result
+        return bool(source.branch) or isinstance(result, Failed) or result.default is not None
 
     @property
     def heads(self) -> dict[str, str]:

@@ -17,7 +17,7 @@ from manager.git.attempts import Progress, own_rollout
 from manager.git.branches import Poll
 from manager.git.credentials import remote_of
 from manager.git.decider import decide
-from manager.git.jobs import answer_of, result_of
+from manager.git.jobs import result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
 from manager.pauses import why_paused
@@ -30,12 +30,10 @@ from shoal.model.api.git_sources import BranchState
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
 from shoal.model.git.jobs import (
-    Branches,
     DeployCommit,
     Failed,
     GitEvent,
     GitJob,
-    ListBranches,
     Remote,
 )
 from shoal.model.git.reviews import review_scope
@@ -78,7 +76,8 @@ class Sources:
 
     def last_poll(self, source: GitSource) -> Poll | None:
         poller = self._pollers.get(remote_of(self._sealer, source))
-        return poller.last if poller and not why_paused(self._memory, source) else None
+        poll = poller.last if poller and not why_paused(self._memory, source) else None
+        return poll if poll is not None and poll.suits(source) else None
 
     def log_of(self, branch: GitBranch) -> Log | None:
         """Return the log of a running attempt. It is the same object as long as it grows."""
@@ -89,14 +88,18 @@ class Sources:
         """Have a source polled now; return the number of that poll."""
         return self._poller(remote_of(self._sealer, source)).ask()
 
-    async def look(self, app: str) -> None:
-        """Poll now, and return once what the poll has shown is stored."""
+    async def look(self, app: str, branch: str = "") -> None:
+        """Poll now, and return once what the poll has shown is stored.
+
+        A `branch` that waits for a review app counts as just pushed.
+        """
         wanted: dict[Remote, int] = {}
         deadline = awake_time() + _LOOK_SECONDS
         while (source := self._memory.keyed(GitSource, app)) is not None:
             if why_paused(self._memory, source):
                 return
             if (remote := remote_of(self._sealer, source)) not in wanted:
+                self._poller(remote).prefer(branch)
                 wanted[remote] = self.ask(source)
             if self._settled.polls.get(remote, 0) >= wanted[remote]:
                 return
@@ -113,11 +116,11 @@ class Sources:
     async def reconcile(self) -> float | None:
         memory = self._memory
         while True:
-            sources = (s for s in memory.all_keyed(GitSource) if not why_paused(memory, s))
+            sources = [s for s in memory.all_keyed(GitSource) if not why_paused(memory, s)]
             remotes = {source.app: remote_of(self._sealer, source) for source in sources}
             self._pollers = {remote: self._poller(remote) for remote in remotes.values()}
             self._align_jobs()
-            polls = {app: p for app, r in remotes.items() if (p := self._pollers[r].last)}
+            polls = {source.app: poll for source in sources if (poll := self.last_poll(source))}
             now = self._clock.now()
             decision = decide(memory, polls, self._runs, now, self._operations.ids)
             if not decision.groups:
@@ -133,11 +136,15 @@ class Sources:
 
     def _poller(self, remote: Remote) -> Poller:
         if remote not in self._pollers:
-            listing = partial(
-                answer_of, self._run_job, GitJob(remote, ListBranches()), Branches
+            sources = partial(self._sources_of, remote)
+            self._pollers[remote] = Poller(
+                self._memory, remote, sources, self._run_job, self._clock
             )
-            self._pollers[remote] = Poller(listing, self._clock)
         return self._pollers[remote]
+
+    def _sources_of(self, remote: Remote) -> list[GitSource]:
+        sources = (s for s in self._memory.all_keyed(GitSource) if s.url == remote.url)
+        return [source for source in sources if remote_of(self._sealer, source) == remote]
 
     def _align_jobs(self) -> None:
         """An attempt whose rollout is stored needs no new job: that has the result."""

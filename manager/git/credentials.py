@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 
 import msgspec
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
@@ -19,6 +20,8 @@ from typing_extensions import override
 from manager.git.urls import parse_url
 from manager.store.encryption import Sealer
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.git.addresses import Server
+from shoal.model.git.forges import needs_rsa_key
 from shoal.model.git.jobs import Remote
 from shoal.model.git.sources import GitSource
 
@@ -56,12 +59,18 @@ def remote_of(sealer: Sealer, source: GitSource) -> Remote:
     return Remote(url=source.url, username=own.username, password=password, ca=source.ca)
 
 
-def new_deploy_key(app: str) -> tuple[str, str]:
-    """Return a private key and its public key, in OpenSSH's formats."""
-    key = Ed25519PrivateKey.generate()
+def new_deploy_key(app: str, server: Server) -> tuple[str, str]:
+    """Return a private key and its public key, in OpenSSH's formats. Blocking."""
+    is_rsa = needs_rsa_key(server)
+    key = rsa.generate_private_key(65537, 3072) if is_rsa else Ed25519PrivateKey.generate()
     private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
     public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     return private.decode(), f"{public.decode()} shoal-{app}"
+
+
+def has_key_for(source: GitSource, server: Server) -> bool:
+    """Whether a source has a deploy key of a type that the server accepts."""
+    return source.deploy_key.startswith("ssh-rsa " if needs_rsa_key(server) else "ssh-")
 
 
 def fingerprint(key: str) -> str:

@@ -18,22 +18,21 @@ from manager.git.branches import (
     deletion,
     queued,
     successor,
-    unclaimed,
     wants_review,
     with_commit,
 )
-from manager.git.settings import check_branch
-from manager.git.urls import port_hint
+from manager.git.review_places import ReviewPlaces, expiring
+from manager.git.urls import url_hint
 from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.pauses import why_paused
-from manager.reviews.claims import claim, ending
+from manager.reviews.claims import ending
 from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.changes import Change, Decision, Delete, Group, Update
-from shoal.model.errors import AlreadyExists, ClusterError, ResourceExhausted
+from shoal.model.errors import ClusterError, ResourceExhausted
 from shoal.model.formats.wording import first_names
 from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.reviews import ReviewApp, review_app_name
@@ -100,7 +99,7 @@ def with_poll(source: GitSource, poll: Poll) -> GitSource:
 def failure_of(source: GitSource, poll: Poll) -> Failed | None:
     """Return why a poll has not shown the app's newest commit."""
     if isinstance(failed := poll.result, Failed):
-        hint = port_hint(source.url)
+        hint = url_hint(source.url)
         return replace(failed, message=f"{failed.message} ({hint})") if hint else failed
     if (source.branch or failed.default) in poll.heads:
         return None
@@ -111,14 +110,6 @@ def failure_of(source: GitSource, poll: Poll) -> Failed | None:
         message=f"the repository has no {missing}, only"
         f" {first_names(sorted(poll.heads), _NAMED)}: push it, or choose another with --branch"
     )
-
-
-def claim_review(view: View, source: GitSource, name: str, now: datetime) -> tuple[Change, ...]:
-    """Return the changes that give a branch its review app, or raise why it must wait."""
-    check_branch(name)
-    if view.keyed(GitSource, own_name := review_app_name(source.app, name)) is not None:
-        raise AlreadyExists(f"an app with a source of its own has the name {own_name}")
-    return claim(view, source.app, name, now, by_source=True)
 
 
 def _new_branch(
@@ -141,9 +132,10 @@ def _new_branch(
 
     if source.branch in poll.heads and view.keyed(GitBranch, source.app) is None:
         return (record(source.app, source.branch),)
-    for name in unclaimed(view, source, poll) if source.branch else ():
+    places = ReviewPlaces(view, source, poll)
+    for name in places.waiting if source.branch and not places.undated else ():
         try:
-            claimed = claim_review(view, source, name, now)
+            claimed = places.claim(name, now)
         except ResourceExhausted:
             break
         except ClusterError:  # the status says why it waits
@@ -164,7 +156,10 @@ def _of_branch(
     name = stored.branch if stored.is_review else source.branch
     is_listed = poll is not None and isinstance(poll.result, Branches)
     head = poll.heads.get(name, "") if poll is not None else ""
-    if stored.is_review and ((is_listed and not head) or not wants_review(source, name)):
+    is_emptied = is_listed and not (poll and poll.heads)  # as while a server is restored
+    if stored.is_review and (is_emptied or not wants_review(source, name)):
+        return expiring(view, stored, now)
+    if stored.is_review and is_listed and not head:
         review = view.keyed(ReviewApp, stored.app)
         ended = (ending(review, now),) if review and not review.is_ending else ()
         return (*deletion(view, stored), *ended)

@@ -1,7 +1,10 @@
 """An admin's changes of sources: adding or changing one, `sync`, and removing one."""
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Collection
+from datetime import datetime
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
 from cryptography import x509
@@ -11,20 +14,25 @@ from manager.agents.git_jobs import RunGitJob
 from manager.apps.records.git_deploys import is_removed
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
-from manager.git.branches import branches_of, deletion, queued, successor, wants_review
+from manager.git.branches import Poll, branches_of, deletion, queued, successor, wants_review
 from manager.git.credentials import (
     Credentials,
     credentials_of,
     expected_fingerprints,
+    has_key_for,
     new_deploy_key,
     pinned_keys,
+    remote_of,
+    uses_ssh,
 )
+from manager.git.decider import failure_of
 from manager.git.grants import following
 from manager.git.jobs import answer_of
+from manager.git.review_places import expiring
 from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
-from manager.git.urls import Location, parse_url, port_hint
-from manager.pauses import GIT_SOURCES
+from manager.git.urls import Location, parse_url, url_hint
+from manager.pauses import GIT_SOURCES, why_paused
 from manager.reviews.claims import configure, settings_of
 from manager.reviews.values import ReviewValues
 from manager.store.keyed_changes import put
@@ -35,15 +43,33 @@ from shoal.model.api.git_sources import LIVE, RUNNING, BranchState, SourceReques
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import counted, utc_text
-from shoal.model.git.jobs import Failed, GitJob, HostKeys, Remote, ScanHostKeys
+from shoal.model.git.forges import login_advice
+from shoal.model.git.jobs import (
+    Branches,
+    Failed,
+    GitJob,
+    HostKeys,
+    ListBranches,
+    Remote,
+    ScanHostKeys,
+)
 from shoal.model.git.reviews import LIFETIME, ReviewApp, parse_review_domain
-from shoal.model.git.sources import GitSource
+from shoal.model.git.sources import GitBranch, GitSource
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
 _MAX_LOGIN = 4 << 10
 _MAX_CA = 64 << 10
 
 Notices = tuple[str, ...]
+
+
+class _Found(NamedTuple):
+    """What `put` prepares before its write. `new_key` is for a source that lacks one."""
+
+    where: Location
+    new_key: tuple[str, str]
+    host_keys: tuple[str, ...] = ()
+    branches: Collection[str] = ()
 
 
 class SourceRequests:
@@ -59,10 +85,35 @@ class SourceRequests:
         """Add or change a source."""
         check_app(app)
         where = parse_url(request.url)
-        self._setting(app, request, where, ())  # refuses a request before any server is asked
+        found = _Found(where, await asyncio.to_thread(new_deploy_key, app, where.server))
+        self._setting(app, request, found)  # refuses a request before any server is asked
         host_keys = await self._host_keys(app, where, expected_fingerprints(request.host_key))
-        return await self._operations.writer.write(
-            partial(self._setting, app, request, where, host_keys)
+        found = found._replace(host_keys=host_keys)
+        found = found._replace(branches=await self._probe(self._wanted(app, request, found)[0]))
+        return await self._operations.writer.write(partial(self._setting, app, request, found))
+
+    async def _probe(self, source: GitSource) -> Collection[str]:
+        """Refuse a URL, login or branch that would break a source. Return the branches seen.
+
+        A source that fails already can be corrected step by step.
+        """
+        stored, remote = (
+            self._memory.keyed(GitSource, source.app),
+            remote_of(self._sealer, source),
+        )
+        if stored is None or stored.failing_since or why_paused(self._memory, stored):
+            return ()
+        if (remote_of(self._sealer, stored), stored.branch) == (remote, source.branch):
+            return ()
+        job = GitJob(remote, ListBranches(with_default=not source.branch))
+        poll = Poll(self._clock.now(), await answer_of(self._run_job, job, Branches))
+        failure = failure_of(source, poll)
+        if failure is None or (failure.is_denied and uses_ssh(source)):  # the key is added next
+            return poll.heads
+        advice = f" Check the URL and the token. {login_advice(source.url)}" * failure.is_denied
+        raise FailedPrecondition(
+            f"nothing was changed, and {source.app} is still deployed from {stored.url}:"
+            f" {failure.message}.{advice}".rstrip(". ")
         )
 
     async def _host_keys(
@@ -79,25 +130,35 @@ class SourceRequests:
                 return other.host_keys
         scan = GitJob(Remote(url=where.url), ScanHostKeys())
         if isinstance(result := await answer_of(self._run_job, scan, HostKeys), Failed):
-            why = "; ".join(filter(None, (result.message, port_hint(where.url))))
+            why = "; ".join(filter(None, (result.message, url_hint(where.url))))
             raise FailedPrecondition(
                 f"nothing was changed, since {where.server.host} has shown no SSH key: {why}"
             )
         return pinned_keys(result.keys, expected)
 
-    def _setting(
-        self, app: str, request: SourceRequest, where: Location, host_keys: tuple[str, ...]
-    ) -> tuple[Group, Notices]:
+    def _wanted(
+        self, app: str, request: SourceRequest, found: _Found
+    ) -> tuple[GitSource, Notices]:
         view, now = self._memory, self._clock.now()
         if (review := view.keyed(ReviewApp, app)) is not None:
             raise InvalidArgument(f"{app} is a review app: add the source to {review.app}")
         if (stored := view.keyed(GitSource, app)) is not None and request.only_new:
             raise AlreadyExists(f"app {app} is already deployed from {stored.url}")
         before = stored or GitSource(id=GitSource.id_for(app), created_at=now, app=app, url="")
-        source, notices = self._with_access(with_settings(before, request, now), request, where)
-        source = replace(source, host_keys=host_keys)
+        source, notices = self._with_access(with_settings(before, request, now), request, found)
+        source = replace(source, host_keys=found.host_keys)
         if (source.url, source.branch) != (before.url, before.branch):
             source = replace(source, failing_since=None, error="", lacks_branch=False)
+        if before.url not in ("", source.url):
+            notices += (f"Until now, {app} was deployed from {before.url}.",)
+        return source, notices
+
+    def _setting(
+        self, app: str, request: SourceRequest, found: _Found
+    ) -> tuple[Group, Notices]:
+        view, now = self._memory, self._clock.now()
+        source, notices = self._wanted(app, request, found)
+        stored = view.keyed(GitSource, app)
         changes = [put(view, replace(source, updated_at=now))] if source != stored else []
         if changes:
             of_grants, lapses = following(view, app, replace(source, updated_at=now))
@@ -113,18 +174,27 @@ class SourceRequests:
                 " --review-domain review.example.com",
                 field="ReviewDomain",
             )
-        changes += self._redeploys(before, source, is_moved=domain != old_domain)
-        notices += tuple(
-            f"The review app of {branch.branch} is now removed with its data."
-            for branch in branches_of(view, app)
-            if branch.is_review and not wants_review(source, branch.branch)
-        )
+        before = stored or source
+        for branch in branches_of(view, app):
+            # A branch that another repository lacks was not deleted.
+            is_missing = source.url != before.url and branch.branch not in found.branches
+            if branch.is_review and (is_missing or not wants_review(source, branch.branch)):
+                changes += expiring(view, branch, now)
+                notices += () if is_removed(view, branch) else (_expiry_notice(branch, now),)
+            elif _is_other_release(before, source) or (
+                branch.is_review and domain != old_domain
+            ):
+                again = queued(branch, self._operations.ids.new())
+                changes.append(
+                    Update(replace(again, is_refresh=False, confirmed=(), earlier=None))
+                )
         return Group(tuple(changes), "git source set"), notices
 
     def _with_access(
-        self, source: GitSource, request: SourceRequest, where: Location
+        self, source: GitSource, request: SourceRequest, found: _Found
     ) -> tuple[GitSource, Notices]:
         """Return the source with its URL and login. A stored token stays with its server."""
+        where = found.where
         stored = credentials_of(self._sealer, source) if source.sealed else None
         own, notices = stored or Credentials(webhook=random_bytes(24).hex()), Notices()
         if source.url and parse_url(source.url).server != where.server:
@@ -132,8 +202,8 @@ class SourceRequests:
                 notices = ("The stored token was for another server, and is deleted.",)
             own = replace(own, username="", password="")
         own = _with_login(own, request, where)
-        if where.server.scheme == "ssh" and not own.private_key:
-            private_key, public_key = self._deploy_key(source.app, where)
+        if where.server.scheme == "ssh" and not has_key_for(source, where.server):
+            private_key, public_key = self._shared_key(where) or found.new_key
             own, source = (
                 replace(own, private_key=private_key),
                 replace(source, deploy_key=public_key),
@@ -145,21 +215,12 @@ class SourceRequests:
         ca = source.ca if request.ca is None else _checked_ca(request.ca, where)
         return replace(source, url=where.url, ca=ca), notices
 
-    def _deploy_key(self, app: str, where: Location) -> tuple[str, str]:
+    def _shared_key(self, where: Location) -> tuple[str, str] | None:
         """The apps of one repository share a key, so it is added and polled with only once."""
         for other in self._memory.all_keyed(GitSource):
-            if other.url == where.url:
+            if other.url == where.url and has_key_for(other, where.server):
                 return credentials_of(self._sealer, other).private_key, other.deploy_key
-        return new_deploy_key(app)
-
-    def _redeploys(self, old: GitSource, new: GitSource, *, is_moved: bool) -> Iterator[Change]:
-        """Other settings make another release of the same commit."""
-        fields = ("path", "files", "profiles", "domains")
-        is_changed = any(getattr(old, name) != getattr(new, name) for name in fields)
-        for branch in branches_of(self._memory, new.app):
-            if is_changed or (is_moved and branch.is_review):
-                again = queued(branch, self._operations.ids.new())
-                yield Update(replace(again, is_refresh=False, confirmed=(), earlier=None))
+        return None
 
     async def resume(self, app: str) -> None:
         """End the pause after a restore."""
@@ -241,6 +302,20 @@ class SourceRequests:
             return Group((*changes, *of_grants), "git source removed"), notices
 
         return await self._operations.writer.write(decide)
+
+
+def _is_other_release(old: GitSource, new: GitSource) -> bool:
+    """Whether the new settings make another release of the same commit."""
+    fields = ("path", "files", "profiles", "domains")
+    return any(getattr(old, name) != getattr(new, name) for name in fields)
+
+
+def _expiry_notice(branch: GitBranch, now: datetime) -> str:
+    return (
+        f"The review app of {branch.branch} will be removed with its data at"
+        f" {utc_text(now + LIFETIME)}, unless the source follows that branch again."
+        f" `shoal app rm {branch.app}` deletes it now."
+    )
 
 
 def _with_login(own: Credentials, request: SourceRequest, where: Location) -> Credentials:

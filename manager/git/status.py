@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from manager.apps.records.git_deploys import is_removed, obstacle
 from manager.git.branches import Poll, branches_of, successor, unclaimed
 from manager.git.credentials import fingerprint, uses_ssh
-from manager.git.decider import claim_review, failure_of
+from manager.git.decider import failure_of
+from manager.git.review_places import ReviewPlaces
 from manager.git.settings import NO_DOMAIN
 from manager.pauses import why_paused
 from manager.reviews.claims import settings_of
@@ -75,7 +76,7 @@ def source_status(
         head=head,
         reviews=(
             *sorted(branches.values(), key=lambda status: status.branch),
-            *(_waiting(view, source, waiting[:_WAITING_SHOWN], poll, now) if poll else ()),
+            *(_waiting(view, source, poll, now) if poll else ()),
         ),
         notices=(f"{counted(more, 'more review app')} would match.",) if more > 0 else (),
     )
@@ -119,9 +120,10 @@ def _outcome(view: View, source: GitSource, branch: GitBranch) -> tuple[str, str
 
 
 def _waiting(
-    view: View, source: GitSource, names: list[str], poll: Poll, now: datetime
+    view: View, source: GitSource, poll: Poll, now: datetime
 ) -> Iterator[BranchStatus]:
-    for name in names:
+    places = ReviewPlaces(view, source, poll)
+    for name in places.waiting[:_WAITING_SHOWN]:
         status = BranchStatus(
             branch=name,
             app=review_app_name(source.app, name),
@@ -129,7 +131,7 @@ def _waiting(
             commit=Commit(id=poll.heads[name]),
         )
         try:
-            claim_review(view, source, name, now)
+            places.claim(name, now)
         except ClusterError as error:
             status = replace(status, state=BranchState.WAITING, message=str(error))
         yield status

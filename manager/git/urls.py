@@ -8,6 +8,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.git.addresses import Server, parse_address
 
 MAX_LENGTH = 1000
+_WEB_PAGE = re.compile(r"(https?://[^/]+/[^/]+/.+?)/(?:-|tree|blob|src|commits?)/")
 _WITH_LOGIN = re.compile(r"(https?://|git://)([^/]*)@(.*)")
 
 
@@ -41,11 +42,16 @@ def parse_url(text: str) -> Location:
     return Location(url, server, unquote(username), unquote(password))
 
 
-def port_hint(url: str) -> str:
-    """Return advice if the path of an scp-style URL looks like a port.
+def url_hint(url: str) -> str:
+    """Return advice for a URL that looks like a web page's, or has a port in its path.
 
-    >>> port_hint("git@example.com:2222/shop.git")
+    >>> url_hint("git@example.com:2222/shop.git")
     'if 2222 is a port, use ssh://git@example.com:2222/shop.git'
+    >>> url_hint("https://example.com/a/shop/-/tree/main/web")
+    'if this is a web page, use https://example.com/a/shop.git with --branch and --path'
     """
+    if page := _WEB_PAGE.match(url):
+        repository = page[1].removesuffix(".git")
+        return f"if this is a web page, use {repository}.git with --branch and --path"
     first = parse_address(url).path.partition("/")[0]
     return f"if {first} is a port, use ssh://{url}" if first.isdigit() else ""

@@ -19,6 +19,8 @@ from shoal.model.audit import Caller, CallerKind, role_text
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.git.jobs import (
     Branches,
+    CommitTimes,
+    DateCommits,
     DeployCommit,
     Deployed,
     Failed,
@@ -55,6 +57,8 @@ class GitServer:
 
     def __init__(self, manager: Manager, api: Client, group: asyncio.TaskGroup) -> None:
         self.heads: dict[str, str] = {}
+        self.times: dict[str, int] = {}
+        self.date_failure: Failed | None = None
         self.host_keys = (host_key("first"),)
         self.failure: Failed | None = None
         self.build_failure: Failed | None = None
@@ -98,8 +102,10 @@ class GitServer:
             yield GitEvent(result=HostKeys(self.host_keys))
         elif self.failure is not None:
             yield GitEvent(result=self.failure)
+        elif isinstance(work, DateCommits):
+            yield GitEvent(result=self.date_failure or CommitTimes(self.times))
         elif not isinstance(work, DeployCommit):
-            yield GitEvent(result=Branches(heads, "main"))
+            yield GitEvent(result=Branches(heads, "main" if work.with_default else None))
         else:
             yield GitEvent(commit=Commit(id=work.commit, message="A change"))
             yield GitEvent(inputs=self._inputs[work.commit])

@@ -15,6 +15,7 @@ from shoal.model.api.git_routes import SOURCE_LIST, SOURCE_STATUS
 from shoal.model.api.git_sources import LIVE, BranchStatus, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.formats.wording import ago
+from shoal.model.git.forges import login_advice
 
 _CELL_LENGTH = 60
 
@@ -78,12 +79,14 @@ def poll_error(source: SourceStatus) -> str:
     """Return why the last poll has failed, with advice if the server has denied access."""
     if not source.is_denied:
         return source.error
+    if source.url.startswith(("http://", "git://")):  # they take no token
+        return f"{source.error}\nCheck the URL. {login_advice(source.url)}"
     if source.deploy_key:
         advice = f"add the deploy key of `shoal git ls {source.app}` to the repository"
     else:
         words = ("shoal", "git", "add", source.app, source.url, "--token-stdin")
         advice = f"give a token that can read it: `{shlex.join(words)}`"
-    return f"{source.error}\nCheck the URL, and {advice}."
+    return f"{source.error}\nCheck the URL, and {advice}. {login_advice(source.url)}".rstrip()
 
 
 def commit_text(commit: Commit) -> str:

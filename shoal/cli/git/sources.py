@@ -17,6 +17,7 @@ from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET
 from shoal.model.api.git_sources import SourceRequest, SourceStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
+from shoal.model.git.forges import login_advice
 from shoal.model.git.reviews import DEFAULT_LIMIT
 
 _NONE = "none"
@@ -61,7 +62,7 @@ async def add(client: Client, arguments: argparse.Namespace) -> int:
         print(
             f"Nothing is deployed from {printable(source.url)} yet: the server does not accept"
             " the deploy key, or has no such repository.\nAdd the key, then run"
-            f" `shoal git sync {app}` or wait for the next poll."
+            f" `shoal git sync {app}` or wait for the next poll.\n{login_advice(source.url)}"
         )
         return 0
     head = polled_branch(source, "")

@@ -1,9 +1,10 @@
 """Checks out one commit with its submodules. The git directories stay outside the checkout."""
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import count
+from mmap import PAGESIZE
 from pathlib import Path
 
 from shoal.cli.compose.checkout import Checkout
@@ -12,7 +13,7 @@ from shoal.common.git.program import FETCH, GitFailed, run_git
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.git import limits
 from shoal.model.git.addresses import Address
-from shoal.model.git.jobs import Remote
+from shoal.model.git.jobs import CommitTimes, Remote
 
 _Git = Callable[..., Awaitable[str]]
 _FORMATS = {40: "sha1", 64: "sha256"}
@@ -21,16 +22,15 @@ _NEEDS_HISTORY = re.compile("not our ref|unadvertised object|shallow|couldn't fi
 _IS_FULL = re.compile("No space left on device|unable to write (file|symlink)")
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 _SUBMODULE_ADVICE = (
-    "A submodule on the source's server needs a relative URL in .gitmodules, such as"
-    " ../lib.git, and access for the source's key or token. Any other must be public, with an"
-    " https:// URL"
+    "A submodule on the source's server needs access for the source's key or token. With a key,"
+    " it also needs a relative URL in .gitmodules, such as ../lib.git, or an SSH URL. At GitHub"
+    " a deploy key reads only one repository: run `shoal git add` with the https:// URL and"
+    " --token-stdin. A submodule on another server must be public, with an https:// URL"
 )
 
 
 async def check_out(remote: Remote, branch: str, commit: str, scratch: Path) -> Checkout:
     """Check a commit out. No credential is left in `scratch` afterwards."""
-    if len(commit) not in _FORMATS or not re.fullmatch("[0-9a-f]+", commit):
-        raise InvalidArgument(f"{commit!r} is not the ID of a commit")
     root = scratch / "checkout"
     root.mkdir()
     with logged_in(remote, scratch) as login:
@@ -41,12 +41,42 @@ async def check_out(remote: Remote, branch: str, commit: str, scratch: Path) -> 
         except GitFailed as error:
             if not _IS_FULL.search(error.reason):
                 raise InvalidArgument(f"cannot check out {commit}: {error.reason}") from error
-            raise ResourceExhausted(
-                f"the commit is over the limit of {limits.SCRATCH_BYTES >> 20} MiB and"
-                f" {limits.SCRATCH_FILES:,} files, for its download and its files together:"
-                " move large files into an image or a volume, or deploy with `shoal deploy`"
-            ) from error
+            raise _too_large() from error
     return Checkout(root, tuple(fetcher.lfs_pointers))
+
+
+def _too_large() -> ResourceExhausted:
+    return ResourceExhausted(
+        f"the commit is over the limit of {limits.SCRATCH_FILES:,} files, or of"
+        f" {limits.SCRATCH_BYTES >> 20} MiB for its download and its files, each of which takes"
+        f" at least {PAGESIZE >> 10} KiB: move files into an image or a volume, or deploy with"
+        " `shoal deploy`"
+    )
+
+
+async def commit_times(remote: Remote, commits: Sequence[str], scratch: Path) -> CommitTimes:
+    """Fetch commits without their history, and without their files if the server can."""
+    object_format = _object_format(commits)
+    with logged_in(remote, scratch) as login:
+        git = partial(login.git, login.address, scratch)
+        try:
+            async with time_limit(limits.POLL_SECONDS, f"the poll of {remote.url}"):
+                await git("init", "--quiet", "--template=", object_format)
+                await git("remote", "add", "--", "origin", remote.url)
+                await git(*FETCH, "--depth=1", "--filter=tree:0", "--", "origin", *commits)
+                listed = await git("rev-list", "--no-walk", "--timestamp", *commits)
+        except GitFailed as error:
+            raise server_failure(login.address, error) from error
+    rows = map(str.split, listed.splitlines())
+    return CommitTimes({commit: int(seconds) for seconds, commit in rows})
+
+
+def _object_format(commits: Sequence[str]) -> str:
+    """Check the IDs of commits, and return the option of `git init` for them."""
+    for commit in commits or ("",):
+        if len(commit) not in _FORMATS or not re.fullmatch("[0-9a-f]+", commit):
+            raise InvalidArgument(f"{commit!r} is not the ID of a commit")
+    return f"--object-format={_FORMATS[len(commits[0])]}"
 
 
 async def file_objects(checkout: Checkout) -> dict[str, str]:
@@ -64,16 +94,20 @@ class _Fetcher:
     def __init__(self, login: Login, scratch: Path) -> None:
         self.lfs_pointers: list[Path] = []
         self._login = login
+        self._files = 0
         self._git_directories = (scratch / f"git{number}" for number in count())
 
     async def check_out(self, address: Address, branch: str, commit: str, tree: Path) -> None:
-        git = partial(run_git, tree, await self._login.environment(address))
+        git = partial(self._login.git, address, tree)
         await git(
-            *("init", "--quiet", "--template=", f"--object-format={_FORMATS[len(commit)]}"),
+            *("init", "--quiet", "--template=", _object_format([commit])),
             f"--separate-git-dir={next(self._git_directories)}",
         )
         await git("remote", "add", "--", "origin", address.url)
         await _fetch(git, address, branch, commit)
+        self._files += (await git("ls-tree", "-r", "-z", "--name-only", commit)).count("\0")
+        if self._files > limits.SCRATCH_FILES:
+            raise _too_large()
         await git("checkout", "--quiet", "--detach", commit)
         in_lfs = (await git("ls-files", "-z", ":(attr:filter=lfs)")).split("\0")[:-1]
         self.lfs_pointers += filter(_is_lfs_pointer, (tree / name for name in in_lfs))
@@ -91,7 +125,11 @@ class _Fetcher:
             address = parent.join(url)
         except InvalidArgument as error:
             raise JobFailed(str(error), is_temporary=False, is_denied=True) from error
-        if address.server.scheme == "ssh" and address.server != self._login.address.server:
+        own = self._login.address
+        if address.server.scheme == "ssh" and address.server != own.server:
+            if (own.server.scheme, own.server.host) == ("https", address.server.host):
+                path = address.path.lstrip("/")
+                return self._allowed(own, f"{own.url.removesuffix(own.path)}/{path}")
             message = f"the source has no key for {address.url}"
             raise JobFailed(message, is_temporary=False, is_denied=True)
         return address

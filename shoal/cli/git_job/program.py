@@ -17,6 +17,7 @@ from shoal.cli.git_job.server import JobFailed, list_branches, scan_host_keys
 from shoal.common.pki.system_certificates import without_system_certificates
 from shoal.model.errors import ClusterError
 from shoal.model.git.jobs import (
+    DateCommits,
     DeployCommit,
     Failed,
     GitEvent,
@@ -45,7 +46,11 @@ async def run_job(job: GitJob, scratch: Path, send: Callable[[GitEvent], None]) 
 
             return await fetch_and_deploy(job.remote, job.work, scratch, send)
         if isinstance(job.work, ListBranches):
-            return await list_branches(job.remote, scratch)
+            return await list_branches(job.remote, scratch, with_default=job.work.with_default)
+        if isinstance(job.work, DateCommits):
+            from shoal.cli.git_job.fetch import commit_times
+
+            return await commit_times(job.remote, job.work.commits, scratch)
         return await scan_host_keys(job.remote)
     except JobFailed as error:
         return error.result

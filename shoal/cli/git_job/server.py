@@ -35,6 +35,7 @@ _DENIED = re.compile(
     r"|not be found|not exist|access denied|unauthorized|cannot find repo",
     re.IGNORECASE,
 )
+_SIGN_IN_PAGE = re.compile("redirect|is this a git repository")
 _GENERAL_ADVICE = re.compile(r"fatal: Could not read from remote repository\..*", re.DOTALL)
 _ADVICE = {
     "returned error: 30": "It redirects, and the token is not sent on: use the URL that it"
@@ -62,6 +63,7 @@ class Login:
             (directory / "ca").write_bytes(bundle + b"\n" + remote.ca.encode())
             self._settings["http.sslCAInfo"] = str(directory / "ca")
         self._authorization = ""
+        self._may_be_name = bool(remote.username) and remote.username == remote.password
         if remote.password:
             user = remote.username or unquote(self.address.user) or "x-access-token"
             self._authorization = b64encode(f"{user}:{remote.password}".encode()).decode()
@@ -72,15 +74,29 @@ class Login:
         options = (*_SSH_OPTIONS, f"IdentityFile={key}", f"UserKnownHostsFile={known}")
         self._ssh = shlex.join(("ssh", "-Fnone", *(f"-o{option}" for option in options)))
 
-    async def environment(self, address: Address) -> dict[str, str]:
-        """Return the variables for a repository. Only the source's server gets a credential."""
+    async def git(self, address: Address, directory: Path, *words: str) -> str:
+        """Run git for a repository.
+
+        A user name without a password may be a token or only a name. It is sent only after a
+        refusal, since GitLab refuses a wrong login even for a public repository.
+        """
         await _check_uplink(address)
+        if self._may_be_name:
+            try:
+                return await run_git(directory, self._environment(address, ""), *words)
+            except GitFailed as error:
+                if not (_DENIED.search(error.reason) or _SIGN_IN_PAGE.search(error.reason)):
+                    raise
+        return await run_git(directory, self._environment(address, self._authorization), *words)
+
+    def _environment(self, address: Address, authorization: str) -> dict[str, str]:
+        """Return the variables for a repository. Only the source's server gets a credential."""
         settings, variables = self._settings, {"GIT_ALLOW_PROTOCOL": "http:https:git"}
         if address.server == self.address.server and address.server.scheme == "ssh":
             variables = {"GIT_ALLOW_PROTOCOL": "ssh", "GIT_SSH_COMMAND": self._ssh}
-        elif address.server == self.address.server and self._authorization:
+        elif address.server == self.address.server and authorization:
             server = address.url.removesuffix(address.path) + "/"
-            settings = settings | authorization_settings(server, f"Basic {self._authorization}")
+            settings = settings | authorization_settings(server, f"Basic {authorization}")
         proxies = {name: text for name, text in os.environ.items() if name.endswith("_proxy")}
         return proxies | variables | settings_variables(settings)
 
@@ -120,12 +136,16 @@ def server_failure(address: Address, error: GitFailed) -> JobFailed:
     return JobFailed(message, is_temporary=True, is_denied=bool(_DENIED.search(reason)))
 
 
-async def list_branches(remote: Remote, scratch: Path) -> Branches:
+async def list_branches(
+    remote: Remote, scratch: Path, *, with_default: bool = True
+) -> Branches:
     with logged_in(remote, scratch) as login:
-        words = ("ls-remote", "--symref", "--", remote.url, "HEAD", "refs/heads/*")
+        words = ["ls-remote", "--heads", "--", remote.url]
+        if with_default:  # git applies patterns itself, after it has downloaded all refs
+            words = ["ls-remote", "--symref", "--", remote.url, "HEAD", "refs/heads/*"]
         try:
             async with time_limit(limits.POLL_SECONDS, f"the poll of {remote.url}"):
-                listed = await run_git(scratch, await login.environment(login.address), *words)
+                listed = await login.git(login.address, scratch, *words)
         except GitFailed as error:
             raise server_failure(login.address, error) from error
     text = os.fsencode(listed).decode(errors="replace")
@@ -135,7 +155,8 @@ async def list_branches(remote: Remote, scratch: Path) -> Branches:
             f"{remote.url} has more than {limits.BRANCHES:,} branches: delete the old ones"
         )
     default = re.search(r"^ref: refs/heads/(.+)\tHEAD$", text, re.MULTILINE)
-    return Branches({name: commit for commit, name in found}, default[1] if default else "")
+    heads, named = {name: commit for commit, name in found}, default[1] if default else ""
+    return Branches(heads, named if with_default else None)
 
 
 async def scan_host_keys(remote: Remote) -> HostKeys:

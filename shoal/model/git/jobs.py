@@ -40,7 +40,15 @@ class ScanHostKeys(Struct, frozen=True, tag="scan"):
 
 
 class ListBranches(Struct, frozen=True, tag="list"):
-    """Lists all branches."""
+    """Lists all branches. For the default one, the server sends its tags and other refs too."""
+
+    with_default: bool = True
+
+
+class DateCommits(Struct, frozen=True, tag="date"):
+    """Asks when the newest commits of some branches were made."""
+
+    commits: tuple[str, ...]
 
 
 class DeployCommit(Struct, frozen=True, kw_only=True, tag="deploy"):
@@ -77,7 +85,7 @@ class GitJob(Struct, frozen=True):
     """The request."""
 
     remote: Remote
-    work: ScanHostKeys | ListBranches | DeployCommit
+    work: ScanHostKeys | ListBranches | DateCommits | DeployCommit
 
 
 class HostKeys(Struct, frozen=True, tag="host-keys"):
@@ -87,10 +95,19 @@ class HostKeys(Struct, frozen=True, tag="host-keys"):
 
 
 class Branches(Struct, frozen=True, tag="branches"):
-    """A complete listing: commit IDs by branch, and the branch that `HEAD` names, if any."""
+    """A complete listing: commit IDs by branch, and the branch that `HEAD` names, if any.
+
+    `default` is None if the job has not asked for it.
+    """
 
     heads: dict[str, str]
-    default: str = ""
+    default: str | None = ""
+
+
+class CommitTimes(Struct, frozen=True, tag="times"):
+    """The result of `DateCommits`: Unix times by commit ID."""
+
+    seconds: dict[str, int]
 
 
 class Deployed(Struct, frozen=True, kw_only=True, tag="deployed"):
@@ -123,7 +140,7 @@ class Failed(Struct, frozen=True, kw_only=True, tag="failed"):
     is_denied: bool = False
 
 
-GitResult = HostKeys | Branches | Deployed | Untouched | Unconfirmed | Failed
+GitResult = HostKeys | Branches | CommitTimes | Deployed | Untouched | Unconfirmed | Failed
 
 
 class LogLine(Struct, frozen=True):

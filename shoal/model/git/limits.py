@@ -2,7 +2,9 @@
 
 SCRATCH_BYTES = 1 << 30
 """For the fetched objects and the checked-out files together, with all submodules."""
-SCRATCH_FILES = 500_000
+SCRATCH_FILES = 250_000
+"""Even a tiny file takes a page of `SCRATCH_BYTES`, so hardly more would fit."""
+SCRATCH_INODES = 2 * SCRATCH_FILES
 MEMORY_BYTES = SCRATCH_BYTES + (512 << 20)
 """The scratch space is in memory, and counts."""
 PROCESSES = 256

@@ -2,11 +2,13 @@
 
 import asyncio
 import base64
+import os
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from manager.git.credentials import new_deploy_key
 from shoal.cli.binds.git import tracked_files
 from shoal.cli.compose.origin import project_commit, project_origin, repository_name
 from shoal.cli.git_job import server as polls
@@ -15,9 +17,13 @@ from shoal.cli.git_job.program import run_job
 from shoal.cli.git_job.server import JobFailed
 from shoal.common.aio.child_processes import child_process
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
+from shoal.model.errors import ResourceExhausted
 from shoal.model.git import limits
+from shoal.model.git.addresses import Server
 from shoal.model.git.jobs import (
     Branches,
+    CommitTimes,
+    DateCommits,
     DeployCommit,
     GitJob,
     HostKeys,
@@ -232,3 +238,64 @@ async def test_sandbox_without_uplink_refuses_a_name(work, tmp_path, monkeypatch
     monkeypatch.setenv(NO_UPLINK, "1")
     failed = await result_of(Remote(url="git@git.invalid:a"), work, tmp_path)
     assert "sandbox has no uplink" in failed.message
+
+
+async def test_poll_without_the_default_branch_downloads_no_tags(server, tmp_path):
+    shop = server.create("shop")
+    commit = shop.push({})
+    tags = "".join(f"{commit} refs/tags/{number}\n" for number in range(2000))
+    (shop.bare / "packed-refs").write_text(tags)
+    listed = await result_of(
+        over_https(server, shop), ListBranches(with_default=False), tmp_path
+    )
+    assert listed == Branches({"main": commit}, None)
+    assert server.sent < 1000
+
+
+@pytest.mark.parametrize("is_public", [True, False])
+async def test_lone_user_name_is_sent_only_after_a_refusal(server, is_public, tmp_path):
+    shop = server.create("shop", is_public=is_public)
+    commit, name = shop.push({"a": "1"}), "alice" if is_public else server.token
+    remote = replace(over_https(server, shop), username=name, password=name)
+    assert (await result_of(remote, ListBranches(), tmp_path)).heads == {"main": commit}
+    assert ((await check_out(remote, "main", commit, tmp_path)).root / "a").exists()
+    assert any(server.authorizations) != is_public
+
+
+async def test_submodules_of_the_same_host_are_fetched_with_the_token(server, tmp_path):
+    shop, lib = server.create("acme/shop"), server.create("acme/lib")
+    pinned = lib.push({"a": "1"})
+    shop.add_submodule("one", f"git@{server.address}:acme/lib.git", pinned)
+    shop.add_submodule("two", lib.ssh_url, pinned)
+    commit = shop.add_submodule("three", lib.https_url, pinned)
+    checkout = await check_out(over_https(server, shop), "main", commit, tmp_path)
+    assert len(list(checkout.root.glob("*/a"))) == 3
+
+
+@pytest.mark.parametrize("filters", ["true", "false"])
+async def test_commits_are_dated_without_their_files(server, filters, tmp_path):
+    shop = server.create("shop")
+    shop.git("-C", str(shop.bare), "config", "uploadpack.allowFilter", filters)
+    commits = tuple(shop.push({"a": os.urandom(50_000)}, branch=name) for name in ("main", "b"))
+    times = await result_of(over_https(server, shop), DateCommits(commits), tmp_path)
+    assert times == CommitTimes(
+        {c: int(shop.git("log", "-1", "--format=%ct", c)) for c in commits}
+    )
+    assert (server.sent < 5000) == (filters == "true")
+
+
+async def test_too_many_files_are_refused_before_the_checkout(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "SCRATCH_FILES", 2)
+    shop = server.create("shop")
+    commit = shop.push(dict.fromkeys(("a", "b", "c/d"), ""))
+    with pytest.raises(ResourceExhausted, match="limit of 2 files"):
+        await check_out(over_https(server, shop), "main", commit, tmp_path)
+    assert not (tmp_path / "checkout/a").exists()
+
+
+@pytest.mark.release
+async def test_rsa_deploy_key_logs_in(server, tmp_path):
+    private, public = new_deploy_key("shop", Server("ssh", "ssh.dev.azure.com", 22))
+    server.authorize(public)
+    remote = replace(over_ssh(server, server.create("shop")), private_key=private)
+    assert await result_of(remote, ListBranches(), tmp_path) == Branches({})

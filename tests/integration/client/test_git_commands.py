@@ -128,9 +128,16 @@ async def test_sync_fails_if_the_poll_fails_although_the_last_commit_is_live(sho
         await shoal("sync shop")
 
 
-@pytest.mark.parametrize(("key", "advice"), [("ssh-x", "git ls shop"), ("", "--token-stdin")])
-async def test_sync_says_how_to_get_access(shoal, router, key, advice):
-    denied = replace(SOURCE, error="Permission denied", is_denied=True, deploy_key=key)
+@pytest.mark.parametrize(
+    ("url", "key", "advice"),
+    [
+        (URL, "ssh-x", "git ls shop.*https:// URL and --token-stdin"),
+        ("https://git.test/a", "", "--token-stdin.*--username NAME"),
+        ("git://git.test/a", "", "URL. If it is private"),
+    ],
+)
+async def test_sync_says_how_to_get_access(shoal, router, url, key, advice):
+    denied = replace(SOURCE, error="Permission denied", is_denied=True, deploy_key=key, url=url)
     answer(router, "GET", GIT, denied)
     answer(router, "POST", f"{GIT}/sync", denied)
     with pytest.raises(FailedPrecondition, match=advice):

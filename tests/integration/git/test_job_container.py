@@ -28,6 +28,7 @@ from shoal.model.git.jobs import (
     Remote,
     ScanHostKeys,
 )
+from shoal.model.git.limits import SCRATCH_FILES
 from tests.contract.oci_programs import program, states
 from tests.contract.programs.test_git import over_https, over_ssh, server
 from tests.http_receiver import http_receiver
@@ -192,3 +193,20 @@ async def test_host_without_git_says_what_to_install(agent, monkeypatch):
     async with agent() as engine:
         event = await run(engine, Remote(url="https://127.0.0.1/a"), ListBranches())
     assert "apt-get install git openssh-client" in event.result.message
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("files", "text"),
+    [(SCRATCH_FILES, "is set but empty"), (2 * SCRATCH_FILES, "over the limit")],
+)
+async def test_stated_number_of_files_fits(agent, server, files, text):
+    shop = server.create("shop")
+    shop.push({str(name): str(name) for name in range(1000)})
+    folder = shop.git("rev-parse", "HEAD^{tree}")
+    rows = "".join(f"040000 tree {folder}\t{name}\n" for name in range(files // 1000))
+    commit = shop.git("commit-tree", "-m", "Many", shop.git("mktree", text=rows))
+    shop.git("push", "--force", str(shop.bare), f"{commit}:refs/heads/main")
+    async with agent() as engine:
+        event = await run(engine, over_https(server, shop), deploy_of(commit))
+    assert text in event.result.message

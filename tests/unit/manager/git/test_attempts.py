@@ -56,7 +56,7 @@ async def test_idle_sources_share_a_poll_and_write_nothing(cluster: GitCluster) 
     revision, cluster.git.jobs = cluster.memory.revision, []
     await asyncio.sleep(600)
     assert cluster.memory.revision == revision
-    assert [job.work for job in cluster.git.jobs] == [ListBranches()] * 10
+    assert [job.work for job in cluster.git.jobs] == [ListBranches(with_default=False)] * 10
     assert (cluster.manager.clock.now() - (await cluster.status()).polled).seconds <= 60
 
 

@@ -7,11 +7,11 @@ import pytest
 from manager import pauses
 from manager.git.branches import Poll
 from manager.git.status import existing_source, source_status
-from manager.reviews.claims import ending
+from manager.reviews.claims import MAX_LIMIT, ending
 from manager.view import reviews_of
 from shoal.model.changes import Delete
 from shoal.model.errors import NotFound
-from shoal.model.git.jobs import Branches, Failed
+from shoal.model.git.jobs import Branches, DateCommits, Failed
 from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name
 from shoal.model.git.sources import GitBranch, GitLog
 from tests.unit.manager.apps.app_cluster import project
@@ -74,9 +74,8 @@ async def test_branch_beyond_the_limit_waits_for_a_place(cluster: GitCluster) ->
     await cluster.add(**REVIEWS, ReviewLimit=1)
     assert await states(cluster) == {"a": "deployed", "b": "waiting", "-x": "waiting"}
     assert "limit" in (await cluster.status()).reviews[-1].message
-    changed = await cluster.add(Review=["b"])
-    assert "review app of a is now removed with its data" in changed.notices[0]
-    assert await states(cluster) == {"b": "deployed"}
+    del cluster.git.heads["a"]
+    assert await states(cluster) == {"b": "deployed", "-x": "waiting"}
     assert lasting(cluster) == {"b"}
 
 
@@ -145,3 +144,79 @@ async def test_restore_gives_review_apps_a_new_expiry(cluster: GitCluster) -> No
     later = cluster.manager.clock.now() + 2 * LIFETIME
     await cluster.manager.write(*pauses.pause(cluster.memory, later))
     assert [r.expires for r in reviews_of(cluster.memory, "shop")] == [later + LIFETIME]
+
+
+@pytest.mark.parametrize("cause", ["pattern", "repository", "emptied"])
+def test_review_app_of_a_branch_that_nobody_deleted_only_expires(cause: str) -> None:
+    async def test(cluster: GitCluster) -> None:
+        cluster.push("v2", "b")
+        await cluster.add(**REVIEWS, ReviewLimit=1)
+        assert await states(cluster) == {"b": "deployed"}
+        heads = dict(cluster.git.heads)
+        if cause == "pattern":
+            changed = await cluster.add(Review=["fix/*"], Path="other")
+            assert "review app of b will be removed with its data at" in changed.notices[0]
+        elif cause == "repository":
+            del cluster.git.heads["b"]
+            await cluster.add(URL="git@git.test:fork/shop.git")
+        else:
+            cluster.git.heads.clear()
+        assert await states(cluster) == {}
+        (review,) = cluster.memory.all_keyed(ReviewApp)
+        assert (review.is_ending, bool(review.expires)) == (False, True)
+        cluster.git.heads = heads
+        cluster.push("v2", "a")
+        await cluster.add(**REVIEWS)
+        assert await states(cluster) == {"b": "unchanged", "a": "waiting"}
+        assert cluster.memory.find(review.id).expires is None
+
+    with_git(test)()
+
+
+def push_days_ago(cluster: GitCluster, **days: int) -> None:
+    now = int(cluster.manager.clock.now().timestamp())
+    for name, age in days.items():
+        cluster.git.times[cluster.push("v2", name)] = now - age * 86_400
+
+
+@with_git
+async def test_newest_branches_get_the_review_apps(cluster: GitCluster) -> None:
+    push_days_ago(cluster, a=9, b=1, c=5, d=-(10**9))
+    await cluster.add()
+    await cluster.add(**REVIEWS, ReviewLimit=2)
+    await asyncio.sleep(300)
+    assert lasting(cluster) == {"b", "d"}
+    assert sum(isinstance(job.work, DateCommits) for job in cluster.git.jobs) == 1
+
+
+@with_git
+async def test_old_branches_get_scarce_places_only_by_push_or_sync(cluster) -> None:
+    push_days_ago(cluster, a=100, b=200, c=300, d=15, staging=400)
+    await cluster.add(Review=["?", "staging"], ReviewDomain="review.test", ReviewLimit=4)
+    assert "sync shop --branch=c" in (await cluster.status()).reviews[-1].message
+    cluster.elect()
+    await asyncio.sleep(100)
+    assert lasting(cluster) == {"staging"}
+    push_days_ago(cluster, b=50, z=0)
+    await cluster.sync(Branch="c")
+    assert lasting(cluster) == {"staging", "b", "c", "z"}
+
+
+@with_git
+async def test_branches_without_times_get_review_apps(cluster: GitCluster) -> None:
+    push_days_ago(cluster, a=100, b=200)
+    cluster.git.date_failure = Failed(message="no shallow fetches")
+    await cluster.add(**REVIEWS, ReviewLimit=1)
+    assert lasting(cluster) == {"a"}
+
+
+@pytest.mark.release
+@with_git
+async def test_pattern_changes_with_the_most_review_apps(cluster: GitCluster) -> None:
+    cluster.git.build_seconds, cluster.git.build_failure = 0, Failed(message="no")
+    for number in range(MAX_LIMIT):
+        cluster.push("v2", str(number))
+    await cluster.add(**REVIEWS, ReviewLimit=MAX_LIMIT)
+    await asyncio.sleep(30)
+    await cluster.add(Review=[])
+    assert sum(bool(r.expires) for r in reviews_of(cluster.memory, "shop")) == MAX_LIMIT

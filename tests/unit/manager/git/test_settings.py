@@ -10,7 +10,7 @@ from manager.git.credentials import fingerprint
 from manager.git.logs import MAX_CHARACTERS, Log
 from shoal.model.audit import Selection
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.git.jobs import Failed
+from shoal.model.git.jobs import Failed, ListBranches
 from shoal.model.git.sources import GitSource
 from tests.doubles.git_jobs import URL, host_key, person
 from tests.unit.manager.git.git_cluster import GitCluster, with_git
@@ -145,3 +145,43 @@ async def test_lists_of_patterns_are_split_and_off_ends_a_refresh(cluster: GitCl
     await cluster.add(Refresh="@daily", ReviewDomain="review.test")
     status = await cluster.add(Review=["a/*,b/*, refs/heads/c", "d[,]e f,"], Refresh=" OFF")
     assert (status.review, status.refresh) == (("a/*", "b/*", "c", "d[,]e", "f"), "")
+
+
+@with_git
+async def test_change_that_would_break_a_source_changes_nothing(cluster: GitCluster) -> None:
+    await cluster.add(URL=HTTPS, Token=SECRET)
+    await asyncio.sleep(30)
+    stored = list(cluster.memory.all_keyed(GitSource))
+    with pytest.raises(ClusterError, match=r"nothing was changed.*no branch mian"):
+        await cluster.add(URL=HTTPS, Branch="mian")
+    cluster.git.failure = Failed(message="not found", is_denied=True)
+    for change, advice in (
+        ({"URL": "https://git.test/acme/shop/tree/main/sub"}, f"use {HTTPS} with --branch"),
+        ({"URL": HTTPS, "Token": "wrong"}, "--username NAME"),
+        ({"URL": "https://bitbucket.org/acme/shop.git"}, "--username x-token-auth"),
+    ):
+        with pytest.raises(ClusterError, match=f"nothing was changed.*{advice}"):
+            await cluster.add(**change)
+    assert list(cluster.memory.all_keyed(GitSource)) == stored
+    over_ssh = await cluster.add()
+    assert over_ssh.deploy_key
+    assert HTTPS in over_ssh.notices[-1]
+
+
+@with_git
+async def test_polls_ask_for_the_default_branch_only_until_it_is_known(cluster) -> None:
+    await cluster.add()
+    await asyncio.sleep(130)
+    second = await cluster.add("wiki")
+    assert (second.branch, second.error) == ("main", "")
+    polls = [job.work for job in cluster.git.jobs if isinstance(job.work, ListBranches)]
+    assert [poll.with_default for poll in polls[-3:]] == [False, False, True]
+
+
+@pytest.mark.release
+@with_git
+async def test_source_at_azure_gets_an_rsa_key_and_keeps_it(cluster: GitCluster) -> None:
+    await cluster.add()
+    url = "git@ssh.dev.azure.com:v3/acme/My%20Shop/shop"
+    keys = {(await cluster.add(app, URL=url)).deploy_key for app in ("shop", "shop", "wiki")}
+    assert [key.split()[0] for key in keys] == ["ssh-rsa"]
