@@ -331,6 +331,10 @@ _OF_AGENT = _VOLUME_ROUTES | {
     ),
     shoal_routes.PLUGIN_COPY_INSTALL: Example(skip=("body",)),
     shoal_routes.VOLUME_SEED_STATE: Example(query=("name", "recorded")),
+    shoal_routes.TAG_DIGEST: Example(given={"image": "127.0.0.1:1/nosuch"}, skip=("image",)),
+    shoal_routes.TAG_VERSIONS: Example(
+        given={"repository": "127.0.0.1:1/nosuch"}, skip=("repository",)
+    ),
     shoal_routes.IMAGE_ALLOW: Example(given={"node": "a", "image": "nosuch"}),
     shoal_routes.IMAGE_ALLOW_RELAY: Example(given={"node": "a"}, query=("node", "holder")),
 }
