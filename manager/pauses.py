@@ -129,7 +129,9 @@ def why_paused(view: View, record: DnsZone | GitSource) -> str:
 def pause(view: View, now: datetime) -> Iterator[Change]:
     """A step of `shoal restore`."""
     for record in (record for row in RESTORABLE for record in row.subjects(view)):
-        if not isinstance(record, DnsZone):
+        if isinstance(record, GitSource):  # another `updated_at` would end its grants
+            yield Update(replace(record, is_restored=True))
+        elif not isinstance(record, DnsZone):
             yield Update(replace(record, is_restored=True, updated_at=now))
         elif not record.is_paused:  # an admin's own pause stays what it is
             yield Update(replace(record, is_paused=True, is_restored=True, updated_at=now))

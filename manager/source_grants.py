@@ -66,6 +66,15 @@ def granted_paths(view: View, caller: Caller) -> set[str]:
     return {g.name for g in held if g.kind in (GrantKind.HOST_PATH, GrantKind.DEVICE)}
 
 
+def renewal_advice(view: View, app: str, repository: str) -> str:
+    """Return the end of the message of a failed lookup, if the source has a login for it."""
+    record = grants_of(view, app)
+    if record is None or Grant(kind=GrantKind.LOGIN, name=repository) not in record.grants:
+        return ""
+    command = f"shoal git login {app} {repository} --username USER"
+    return f". If the stored login has expired, `{command}` replaces it"
+
+
 def reserved_volumes(view: View, spec: ServiceSpec) -> list[str]:
     """Return the volumes that make a service privileged, since it has them from a grant."""
     app = app_of(spec.labels)

@@ -16,6 +16,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.container import Mount
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
@@ -31,10 +32,12 @@ class VolumeRights:
         self._apps = apps
         self._copies: list[tuple[str, str]] | None = None
 
-    async def crossings(self, present: Sequence[Service], service: Service) -> list[str]:
+    async def crossings(
+        self, present: Sequence[Service], service: Service, ungranted: ServiceSpec
+    ) -> list[str]:
         """List what a service may not mount; `present` are its app's services."""
         found = []
-        for mount in volume_mounts(service.spec):
+        for mount in volume_mounts(ungranted):
             # Labels, and so the user, would decide what other placeholders stand for.
             if "{{" in _FIXED_PLACEHOLDER.sub("", mount.source):
                 if not _mounts(

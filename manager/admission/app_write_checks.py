@@ -6,8 +6,6 @@ admin has given to an app, such as a shared network, the app keeps.
 
 from collections.abc import Iterator, Sequence
 
-from msgspec.structs import replace
-
 from manager.access.app_images import is_image_id
 from manager.access.control import AccessControl
 from manager.access.ownership import (
@@ -120,8 +118,8 @@ class AppLimits:
             *app_routes.crossings(self._view, self._after, before, service),
         ]
         subject = f"service {service.spec.name} asks for"
-        rest = replace(service, spec=ungranted(self._view, current_caller(), service.spec))
-        refuse_outside(subject, found or await self._volumes.crossings(present, rest))
+        rest = ungranted(self._view, current_caller(), service.spec)
+        refuse_outside(subject, found or await self._volumes.crossings(present, service, rest))
         plan = current_plan()
         for image in image_names(service.spec):
             if plan and plan.is_dry_run and ("@" not in image or is_uploaded(image)):
@@ -133,16 +131,16 @@ class AppLimits:
         if is_image_id(image):
             return ""
         wanted, sealer = parse_reference(image), self._access.operations.sealer
-        if login := caller_logins(self._view, sealer, owner_of(service))(wanted):
-            return login
+        of_source = caller_logins(self._view, sealer, owner_of(service))(wanted)
         if wanted.domain != image_registry(service.spec):
-            return ""
+            return of_source
         if (plan := current_plan()) and (sent := plan.logins.get(service.spec.name)):
             return sent
         is_stored = before is not None and keeps_login(sealer, before, service)
         if before and is_stored and parse_reference(image_of(before.spec)).name != wanted.name:
-            return ""
-        return registry_auth_of(sealer, service)
+            return of_source
+        own = registry_auth_of(sealer, service)
+        return (of_source or own) if is_stored else (own or of_source)
 
     def _namespaces(self, before: Service | None, service: Service) -> Iterator[str]:
         app, had = owner_of(service), owner_names(before.spec) if before is not None else ()

@@ -15,7 +15,7 @@ from manager.view import View
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.access.image_names import images_of
 from shoal.model.apps.versions import app_of
-from shoal.model.defaults import image_registry
+from shoal.model.defaults import image_of, image_registry
 from shoal.model.formats.image_reference import Reference
 from shoal.model.git.grants import GitGrants
 from shoal.model.objects import Service
@@ -23,8 +23,18 @@ from shoal.model.spec.service import ServiceSpec
 
 
 def login_of(view: View, sealer: Sealer, service: Service) -> str:
-    """Return the login for a service's image: that of its git source, or its own."""
-    return source_login(view, sealer, service.spec) or registry_auth_of(sealer, service)
+    """Return the login for a service's image: the one that a user sent, or its source's."""
+    return registry_auth_of(sealer, service) or source_login(view, sealer, service.spec)
+
+
+def kept_login(view: View, sealer: Sealer, before: Service, spec: ServiceSpec) -> str:
+    """Return a service's own login, unless a push has found its new image with the source's."""
+    is_pushed = image_of(spec) != image_of(before.spec) and held_grants(view, current_caller())
+    return (
+        ""
+        if is_pushed and source_login(view, sealer, spec)
+        else registry_auth_of(sealer, before)
+    )
 
 
 def source_login(view: View, sealer: Sealer, spec: ServiceSpec) -> str:

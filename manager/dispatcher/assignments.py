@@ -149,14 +149,12 @@ class DecryptedSecrets(msgspec.Struct, frozen=True):
     source_login: Callable[[ServiceSpec], str] = lambda _: ""
 
     def credentials_of(self, view: View, task: Task) -> str:
-        """Return the git source's login, or the service's if the task uses its registry."""
-        if login := self.source_login(task.service_spec):
-            return login
+        """Return the service's login if the task uses its registry, or the git source's."""
         text = self.credentials.get(task.service_id, "")
         service = view.service(task.service_id) if text else None
         if service and image_registry(service.spec) != image_registry(task.service_spec):
-            return ""
-        return text
+            text = ""
+        return text or self.source_login(task.service_spec)
 
 
 class _BuiltTask(msgspec.Struct, frozen=True):

@@ -14,17 +14,20 @@ from manager.git.status import existing_source
 from manager.source_grants import grants_of, mark_of
 from manager.store.keyed_changes import delete, put
 from manager.view import View
+from shoal.model.access.image_names import images_of
 from shoal.model.access.records import AppImages
 from shoal.model.api.git_grants import GrantsChange, GrantsStatus, GrantStatus
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.defaults import image_registry
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.git.grant_names import checked_grant
 from shoal.model.git.grant_needs import needs_of
 from shoal.model.git.grants import SCOPE_MARK, GitGrants, Grant, GrantKind
 from shoal.model.git.sources import GitBranch, GitSource
+from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.volumes.local_volumes import volume_mounts
 
 MAX_GRANTS = 100
@@ -74,6 +77,7 @@ def changing(
         sealed = sealer.seal(msgspec.json.encode(logins), record.id) if logins else b""
         record = replace(record, sealed=sealed)
     record = _with_grants(view, app, record, (by_key[key] for key in sorted(by_key)))
+    changes += _replaced_logins(view, app, added)
     if record != stored:
         changes.append(put(view, replace(record, updated_at=now)))
     notices = tuple(_still_used(view, app, held.grants if held else (), record.grants))
@@ -97,7 +101,8 @@ def following(view: View, app: str, source: GitSource | None) -> tuple[list[Chan
         changes.append(Delete(stored))
     elif record != stored:
         changes.append(Update(record))
-    return changes, (notice,) if held and held.grants else ()
+    ended = held.grants if held else ()
+    return changes, (notice, *_still_used(view, app, ended, ())) if ended else ()
 
 
 def _kept(app: str, stored: GitGrants, request: GrantsChange) -> list[Grant]:
@@ -130,6 +135,16 @@ def _new_logins(added: Iterable[Grant], request: GrantsChange) -> dict[str, str]
     return dict.fromkeys(names, encode_auth(login))
 
 
+def _replaced_logins(view: View, app: str, added: Iterable[Grant]) -> Iterator[Change]:
+    """A login from a user's earlier deploy would win over the new one."""
+    names = {grant.name for grant in added if grant.kind == GrantKind.LOGIN}
+    for service in view.services_of_app(app):
+        registry = image_registry(service.spec)
+        used = {image.name for image in images_of(service.spec) if image.domain == registry}
+        if service.registry_auth and used and used <= names:
+            yield Update(replace(service, registry_auth=b""))
+
+
 def _with_grants(view: View, app: str, record: GitGrants, grants: Iterable[Grant]) -> GitGrants:
     mounted = {m.source for s in view.services_of_app(app) for m in volume_mounts(s.spec)}
     after = replace(record, grants=tuple(grants), former_volumes=())
@@ -160,3 +175,9 @@ def _still_used(
                 " change it. To end that access, remove it from the Compose file and run"
                 f" `shoal deploy`, or run `shoal app stop {app}/{name}`."
             )
+            if UPDATE_SCHEDULE in service.spec.labels:
+                yield (
+                    f"Service {name} still gets new images on a schedule, so whoever can push"
+                    " its tag keeps that access. To end the schedule, run `docker service"
+                    f" update --label-rm {UPDATE_SCHEDULE} {service.spec.name}`."
+                )

@@ -112,6 +112,8 @@ def test_login_serves_pulls_and_base_images_of_its_repositories_only(site, tmp_p
         shop.shoal("update", "shop")
         assert read(shop, "api", "cat /origin") == ["updated"]
 
+        missing = compose(web={"build": "."}, api={"image": f"{registry}/api:none"})
+        assert "If the stored login has expired" in shop.push(missing)["Message"]
         shop.shoal("git", "revoke", "shop", f"--login={registry}/api")
         publish(shop, f"{registry}/api:2", "two")
         newer = compose(web={"build": "."}, api={"image": f"{registry}/api:2"})
@@ -156,3 +158,23 @@ def test_builds_with_grants_take_nothing_from_a_token_of_the_app(site, tmp_path:
     assert "a deployer tagged" in lab.push({"Dockerfile": "FROM lab-tool\n"})["Message"]
     services["other"] = {"build": {"context": ".", "args": {"FLAGS": "${FLAGS}"}}}
     assert "variable FLAGS" in lab.push(files | compose(**services))["Message"]
+
+
+@pytest.mark.release
+def test_link_in_a_granted_directory_or_volume_opens_no_other_path(site, tmp_path: Path):
+    app, named = GitApp(*site, "links"), {"data": {"name": "linked"}}
+    write_files(tmp_path, {"granted/a": "a", "closed/a": "a"})
+    web = {"image": "busybox", "volumes": [f"{tmp_path}/granted:/host", "data:/data"]}
+    app.repository.push(compose(named, web=web))
+    app.shoal(*advice(add(app, status=1), "grant"))
+    app.sync()
+    read(app, "web", f"ln -s {tmp_path}/closed /host/link && cp -P /host/link /data/")
+    subpath = {
+        "type": "volume",
+        "source": "data",
+        "target": "/x",
+        "volume": {"subpath": "link"},
+    }
+    for mount, why in ((f"{tmp_path}/granted/link:/x", "git grant"), (subpath, "link")):
+        result = app.push(compose(named, web=web | {"volumes": [*web["volumes"], mount]}))
+        assert (result["State"], why in result["Message"]) == ("failed", True), result

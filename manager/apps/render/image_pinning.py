@@ -20,6 +20,7 @@ from manager.apps.render.platform_notices import (
     unknown_platform_notices,
 )
 from manager.capabilities import nodes_without_image_sharing
+from manager.source_grants import renewal_advice
 from manager.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.stalls import awake_timeout
@@ -95,10 +96,11 @@ class ImagePinner:
         self._built: set[str] = set()
         self._notices: list[str] = []
         self._refusals: list[str] = []
-        self._code = ""
+        self._app = self._code = ""
 
     async def pinned(self, app: AppSpec) -> AppSpec:
         """Return the app with its images pinned; raise if any image is missing."""
+        self._app = app.name
         # Match by image name: other services may use an image that one service builds.
         keys = {
             key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
@@ -236,8 +238,14 @@ class ImagePinner:
     async def _describe(self, reference: Reference) -> _Pin:
         path = f"/distribution/{reference.familiar}/json"
         sent = _header(reference.domain, self._request.credentials)
-        headers = {"X-Registry-Auth": self._source_login(reference) or sent}
-        found = await self._ask(self._me, path, headers, _Distribution)
+        headers = {"X-Registry-Auth": sent or self._source_login(reference)}
+        try:
+            found = await self._ask(self._me, path, headers, _Distribution)
+        except NotFound as error:
+            if sent or error.code in TEMPORARY_CODES:
+                raise
+            advice = renewal_advice(self._view, self._app, reference.name)
+            raise NotFound(f"{error}{advice}").with_code(error.code) from error
         platforms = _placement_platforms(found.platforms)
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
 

@@ -21,6 +21,7 @@ from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.control.credentials import registry_auth_of, seal_registry_auth
+from manager.control.image_logins import kept_login
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
@@ -182,7 +183,7 @@ class ServiceWriter:
         sealer, registry = self._operations.sealer, image_registry(wanted.spec)
         header = step.credentials if registry == image_registry(step.spec) else ""
         if step.before is not None and registry == image_registry(step.before.spec):
-            header = header or registry_auth_of(sealer, step.before)
+            header = header or kept_login(self._memory, sealer, step.before, wanted.spec)
         if header != registry_auth_of(sealer, wanted):
             wanted = replace(
                 wanted, registry_auth=seal_registry_auth(sealer, wanted.id, header, wanted.spec)

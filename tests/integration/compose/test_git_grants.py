@@ -7,18 +7,20 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from manager import pauses
 from manager.control.image_logins import login_of
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.image_names import NameChanges
 from shoal.model.api.host_paths import PathKind
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound, PermissionDenied
-from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitSource
+from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
@@ -317,3 +319,59 @@ def test_external_object_of_unknown_author_needs_an_admin_s_deploy(kind):
         assert await app.push(text.replace("v1", "v2")) == ""
 
     with_source(test)()
+
+
+@with_source
+async def test_user_s_login_wins_until_a_pushed_image_or_a_new_stored_login(app: Source):
+    def users() -> list[str]:
+        """Of the last lookup, and of the pull."""
+        memory, sealer = app.git.memory, app.operations.sealer
+        pull = login_of(memory, sealer, app.cluster.service("web"))
+        return [decode_auth(one).username for one in (app.cluster.registry_headers[-1], pull)]
+
+    own = {"r.test": RegistryAuth(username="admin", password="x")}
+    await app.grant("login r.test/a", Username="source", Password="x")
+    await app.deploy(compose("", image="r.test/a:1"), credentials=own)
+    assert users() == ["admin", "admin"]
+    assert await app.push(compose("", image="r.test/a:2")) == ""
+    assert users() == ["source", "source"]
+    await app.deploy(compose("", image="r.test/a:3"), credentials=own)
+    await app.grant("login r.test/a", Username="renewed", Password="x")
+    assert users()[1] == "renewed"
+
+
+@with_source
+async def test_grants_and_logins_outlast_the_pauses_of_a_restore(app: Source):
+    manager, now = app.git.manager, app.clock.now()
+    await app.grant(GRANT, "login r.test/a", Username="ada", Password="x")
+    identity = PendingTakeOver.id_for(PENDING)
+    await manager.create(PendingTakeOver(id=identity, backup_taken_at=now))
+    await manager.write(*pauses.pause(app.git.memory, now))
+    await manager.write(Delete(app.git.memory.find(identity)))
+    await app.git.sync()
+    assert await app.push(compose(image="r.test/a")) == ""
+    assert login_of(app.git.memory, app.operations.sealer, app.cluster.service("web"))
+
+
+@with_source
+async def test_lapse_names_the_service_that_still_follows_its_tag(app: Source):
+    await app.grant(GRANT)
+    assert (
+        await app.push(compose(CLOCK + ", deploy: {labels: {shoal.update.schedule: '@daily'}}"))
+        == ""
+    )
+    assert "--label-rm shoal.update.schedule" in " ".join(
+        (await app.git.add(URL=OTHER_URL)).notices
+    )
+
+
+@with_source
+async def test_grant_that_amounts_to_root_says_so(app: Source):
+    paths = ("/run:ro", "/srv/a", "/srv/a/b:ro", "/var/run/docker.sock:ro")
+    shown = await app.grant(*(f"host-path {path}" for path in paths))
+    assert ["become root" in one["Effect"] for one in shown["Grants"]] == [
+        True,
+        False,
+        True,
+        True,
+    ]

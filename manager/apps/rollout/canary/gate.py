@@ -11,7 +11,8 @@ from manager.apps.plan.canary.eligibility import obstacle
 from manager.apps.plan.canary.planning import require_canary_nodes
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
-from manager.control.credentials import registry_auth_of, seal_registry_auth
+from manager.control.credentials import seal_registry_auth
+from manager.control.image_logins import kept_login
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
@@ -126,6 +127,8 @@ class CanaryGate:
         """Return the service with the registry credentials that the update will store."""
         sealer, header = self._operations.sealer, step.credentials
         if step.before and image_registry(step.before.spec) == image_registry(step.spec):
-            header = header or registry_auth_of(sealer, step.before)
+            header = header or kept_login(
+                self._operations.memory, sealer, step.before, step.spec
+            )
         sealed = seal_registry_auth(sealer, service.id, header, service.spec)
         return replace(service, registry_auth=sealed)
