@@ -14,14 +14,12 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.access.ownership import image_apps, kept_specs, known_apps
-from manager.agents.node_queries import AskAgent, no_response
+from manager.agents.node_queries import AskAgent, read_answer
 from manager.control.operations import Operations
 from manager.store.keyed_changes import edit
 from manager.view import managers_in
-from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps
-from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.records import AppImages
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
@@ -41,7 +39,6 @@ _ID = re.compile(r"(sha256:)?[0-9a-f]{4,64}")
 _KEPT_IMAGES = 300
 _REMEMBERED_ANSWERS = 1000
 _ANSWER_SECONDS = 30.0
-_OK = 200
 
 
 class _Copy(msgspec.Struct, frozen=True, rename="pascal"):
@@ -190,16 +187,7 @@ class ImageRights:
     async def _ask(
         self, node: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
-        try:
-            async with awake_timeout(_ANSWER_SECONDS):
-                status, body = await self._ask_agent(node, path, headers)
-            if status == _OK:
-                return msgspec.json.decode(body, type=kind)
-        except TimeoutError as error:
-            raise no_response(_ANSWER_SECONDS) from error
-        except msgspec.MsgspecError as error:
-            raise Unavailable(f"the response of node {node} cannot be read: {error}") from error
-        raise error_from_response(status, body)
+        return await read_answer(self._ask_agent(node, path, headers), kind, _ANSWER_SECONDS)
 
 
 def _refusal(image: str, reason: str) -> PermissionDenied:

@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from shoal.common.aio.stalls import awake_timeout
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.ids import NodeID
 
@@ -59,13 +60,11 @@ class NodeQueries:
         self, node: NodeID, target: str, kind: type[T], headers: Mapping[str, str] | None = None
     ) -> T:
         """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
-        status, body = await self.get(node, target, headers)
-        if status != HTTPStatus.OK:
-            raise Unavailable(f"status {status}")
-        try:
-            return msgspec.json.decode(body, type=kind)
-        except msgspec.MsgspecError as error:
-            raise Unavailable(f"invalid response: {error}") from error
+        async with self._connections:
+            request = self._ask(node, target, {})
+            return await read_answer(
+                request, kind, self._seconds, lambda status, _: Unavailable(f"status {status}")
+            )
 
     async def read_or_none(self, node: NodeID, target: str, kind: type[T]) -> T | None:
         try:
@@ -77,6 +76,25 @@ class NodeQueries:
         """Return the node's version of Shoal, such as `0.2.0`; None without a response."""
         found = await self.read_or_none(node, "/version", _Version)
         return found.git_commit.removeprefix("shoal-") if found else None
+
+
+async def read_answer(
+    request: Awaitable[tuple[int, bytes]],
+    kind: type[T],
+    seconds: float,
+    refusal: Callable[[int, bytes], ClusterError] = error_from_response,
+) -> T:
+    """Await and decode an agent's JSON. `refusal` makes the error for a status but 200."""
+    try:
+        async with awake_timeout(seconds):
+            status, body = await request
+        if status != HTTPStatus.OK:
+            raise refusal(status, body)
+        return msgspec.json.decode(body, type=kind)
+    except TimeoutError as error:
+        raise no_response(seconds) from error
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"invalid response: {error}") from error
 
 
 def no_response(seconds: float) -> Unavailable:

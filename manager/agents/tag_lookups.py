@@ -4,18 +4,12 @@
 """
 
 from collections.abc import Iterable, Mapping
-from http import HTTPStatus
 from typing import TypeVar
 
-import msgspec
-
-from manager.agents.node_queries import AskAgent, no_response
-from shoal.common.aio.stalls import awake_timeout
+from manager.agents.node_queries import AskAgent, read_answer
 from shoal.common.engine_http.client_request import build_target
-from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.api.shoal_routes import TAG_DIGEST, TAG_VERSIONS
 from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
-from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 
 T = TypeVar("T")
@@ -43,13 +37,5 @@ class TagQueries:
         return await self._read(target, login, dict[str, NewerTags], LIST_SECONDS)
 
     async def _read(self, target: str, login: str, kind: type[T], seconds: float) -> T:
-        try:
-            async with awake_timeout(seconds + _AGENT_SECONDS):
-                status, body = await self._ask(self._node, target, {"X-Registry-Auth": login})
-            if status != HTTPStatus.OK:
-                raise error_from_response(status, body)
-            return msgspec.json.decode(body, type=kind)
-        except TimeoutError as error:
-            raise no_response(seconds + _AGENT_SECONDS) from error
-        except msgspec.MsgspecError as error:
-            raise Unavailable(f"invalid response of node {self._node}: {error}") from error
+        request = self._ask(self._node, target, {"X-Registry-Auth": login})
+        return await read_answer(request, kind, seconds + _AGENT_SECONDS)

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent, no_response
+from manager.agents.node_queries import AskAgent, read_answer
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.render.platform_notices import (
     mismatch_notices,
@@ -23,7 +23,6 @@ from manager.capabilities import nodes_without_image_sharing
 from manager.source_grants import renewal_advice
 from manager.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key
-from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
@@ -34,7 +33,6 @@ from shoal.model.errors import (
     ClusterError,
     InvalidArgument,
     NotFound,
-    Unavailable,
 )
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.json_names import SwarmJSON
@@ -48,7 +46,6 @@ T = TypeVar("T")
 
 ANSWER_SECONDS = 30.0
 _AT_ONCE = 8
-_OK = 200
 
 
 class _Descriptor(msgspec.Struct, frozen=True):
@@ -252,17 +249,13 @@ class ImagePinner:
     async def _ask(
         self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
-        try:
-            async with awake_timeout(ANSWER_SECONDS):
-                status, body = await self._ask_agent(host, path, headers)
-            if status != _OK:
-                refusal = parse_error(status, body)
-                raise NotFound(refusal.message).with_code(refusal.code)
-            return msgspec.json.decode(body, type=kind)
-        except TimeoutError as error:
-            raise no_response(ANSWER_SECONDS) from error
-        except msgspec.MsgspecError as error:
-            raise Unavailable(f"the response of node {host} cannot be read: {error}") from error
+        request = self._ask_agent(host, path, headers)
+        return await read_answer(request, kind, ANSWER_SECONDS, _not_found)
+
+
+def _not_found(status: int, body: bytes) -> NotFound:
+    refusal = parse_error(status, body)
+    return NotFound(refusal.message).with_code(refusal.code)
 
 
 def credentials_of(app: AppSpec, logins: Mapping[str, RegistryAuth]) -> dict[str, str]:
