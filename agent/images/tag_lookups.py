@@ -7,6 +7,7 @@ from datetime import datetime
 from http import HTTPStatus
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.images import manifest as documents
 from agent.images.registry import errors
@@ -16,7 +17,7 @@ from agent.images.registry.repository import Repository, open_repository
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
-from shoal.model.formats.image_reference import DEFAULT_TAG, Reference
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN, DEFAULT_TAG, Reference
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.formats.version_tags import newer_versions
 
@@ -44,7 +45,7 @@ class TagLookups:
 
     async def present(self, image: Reference, auth: RegistryAuth | None) -> PresentTag:
         """Look up an image's tag, and compare it with the image's digest."""
-        async with self._open(image, auth, DIGEST_SECONDS) as repository:
+        async with self._open(image, auth, self._settings, DIGEST_SECONDS) as repository:
             digest, media_type = await repository.identify(image.tag or DEFAULT_TAG)
             has_moved = digest != image.digest
             if has_moved and image.digest and media_type in _INDEXES:
@@ -58,7 +59,10 @@ class TagLookups:
         key = name.name, auth
         listed = self._lists.get(key)
         if fresh or listed is None or not listed.tags.issuperset(tags):
-            async with self._open(name, auth, LIST_SECONDS) as repository:
+            direct = replace(
+                self._settings, mirrors=()
+            )  # a mirror may list only what it caches
+            async with self._open(name, auth, direct, LIST_SECONDS) as repository:
                 listed = self._remember(key, await repository.tags())
         found = {}
         for tag in listed.tags.intersection(tags):
@@ -75,10 +79,16 @@ class TagLookups:
 
     @asynccontextmanager
     async def _open(
-        self, name: Reference, auth: RegistryAuth | None, seconds: float
+        self,
+        name: Reference,
+        auth: RegistryAuth | None,
+        settings: RegistrySettings,
+        seconds: float,
     ) -> AsyncIterator[Repository]:
         """Connect to a repository, unless its registry has asked for a pause."""
-        key, now, waited = (name.domain, auth), monotonic(), 0.0
+        is_mirrored = name.domain == DEFAULT_DOMAIN and settings.mirrors
+        server = settings.mirrors[0] if is_mirrored else name.domain
+        key, now, waited = (server, auth), monotonic(), 0.0
         self._paused_until = {who: end for who, end in self._paused_until.items() if end > now}
         if key in self._paused_until:
             raise errors.rate_limited(name.domain, _rate_limit(self._paused_until[key] - now))
@@ -92,7 +102,7 @@ class TagLookups:
         try:
             async with (
                 awake_timeout(seconds),
-                open_repository(name, auth, self._settings, refuse_long_wait) as repository,
+                open_repository(name, auth, settings, refuse_long_wait) as repository,
             ):
                 yield repository
         except TimeoutError as error:

@@ -3,12 +3,14 @@
 from collections.abc import Callable, Iterable, Sequence
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
 from manager.monitoring.alerts.summaries import summary_channels
 from manager.outdated.check import check_apps, saving
 from manager.outdated.report import image_statuses, main_apps
+from manager.store.draft import Draft
 from manager.store.keyed_changes import delete, edit
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees
@@ -17,7 +19,7 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.outdated import CheckRequest, OutdatedReport
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Group
-from shoal.model.errors import NotFound
+from shoal.model.errors import NotFound, ResourceExhausted, Unavailable
 from shoal.model.image_checks import DAILY, DailyImageCheck
 
 
@@ -40,7 +42,14 @@ class OutdatedHandlers:
         checks = await check_apps(
             operations, self._backend.ask_agent, apps, fresh=request.no_cache
         )
-        await self._write(lambda: saving(self._view, checks, now))
+        try:
+            await self._write(lambda: saving(self._view, checks, now))
+        except (ResourceExhausted, Unavailable) as error:
+            unsaved = Draft(self._view)
+            unsaved.apply(saving(self._view, checks, now))
+            images = tuple(image_statuses(unsaved, apps))
+            warning = f"this check could not be stored: {error}"
+            return call.json(replace(self._report(()), images=images, warning=warning))
         return call.json(self._report(apps))
 
     @handles(shoal_routes.DAILY_CHECK_ON)

@@ -10,6 +10,7 @@ from msgspec.structs import asdict, replace
 
 from manager.agents.tag_lookups import TagQueries
 from shoal.common.aio.concurrent import run_all
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.version_tags import is_version
@@ -19,6 +20,9 @@ T = TypeVar("T")
 
 AT_ONCE = 4
 """Lookups at one registry. After as many failures in a row, the check gives it up."""
+CHECK_SECONDS = 240.0
+"""Browsers give a request up after 5 minutes."""
+_LATE = f"its registry is too slow: a check may take {CHECK_SECONDS:g} s"
 _LOCAL = "it was built, loaded or tagged in the cluster"
 _UNPINNED = "the service has no pinned digest to compare: deploy or update the app"
 _UNLISTED = "the registry's list of tags is incomplete: it lacks the service's own tag"
@@ -53,6 +57,7 @@ class _Registry:
         self._queries = queries
         self._fresh = fresh
         self._slots = asyncio.Semaphore(AT_ONCE)
+        self._deadline = monotonic() + CHECK_SECONDS
         self._outages = 0
 
     async def check(
@@ -97,8 +102,13 @@ class _Registry:
         async with self._slots:
             if self._outages >= AT_ONCE:
                 raise Unavailable(f"not asked: its registry failed {AT_ONCE} lookups in a row")
+            if monotonic() >= self._deadline:
+                raise Unavailable(_LATE)
             try:
-                answer = await request()
+                async with asyncio.timeout_at(self._deadline):
+                    answer = await request()
+            except TimeoutError as error:
+                raise Unavailable(_LATE) from error
             except Unavailable:
                 self._outages += 1
                 raise

@@ -178,6 +178,7 @@ _VOLUME_ROUTES = {
 }
 
 _OF_MANAGER = _VOLUME_ROUTES | {
+    shoal_routes.OUTDATED_CHECK: Example(skip=("body",)),
     docker_routes.EVENTS: _EVENTS,
     docker_routes.SWARM_INIT: Example(model=InitRequest, body={"Spec": {"Name": "default"}}),
     docker_routes.SWARM_JOIN: Example(

@@ -51,6 +51,8 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
     else:
         print("No apps are deployed.")
     sys.stdout.flush()
+    if report.warning:
+        print(printable(f"warning: {report.warning}"), file=sys.stderr)
     failed = [image for image in report.images if image.error]
     for image in failed:
         print(printable(f"{image.app}/{image.service}: {image.error}"), file=sys.stderr)

@@ -54,6 +54,7 @@ class OutdatedReport(FullJSON, frozen=True, kw_only=True):
     images: tuple[ImageStatus, ...]
     daily: bool
     has_channel: bool
+    warning: str = ""
 
 
 def counts_text(images: Iterable[ImageStatus]) -> str:

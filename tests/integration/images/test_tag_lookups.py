@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 
 from agent.images import tag_lookups
-from agent.images.registry import repository
+from agent.images.registry import endpoints, repository
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.tag_lookups import TagLookups
 from shoal.common.clock import SystemClock
@@ -165,3 +165,12 @@ async def test_silent_registry_times_out(lab, monkeypatch):
         lab.host = f"127.0.0.1:{silent.getsockname()[1]}"
         with pytest.raises(Unavailable, match="no answer within"):
             await lab.present()
+
+
+async def test_mirror_gives_digests_but_no_tag_lists(lab, monkeypatch):
+    monkeypatch.setattr(endpoints, "DOCKER_HUB_HOST", "127.0.0.1:1")
+    lab.lookups = TagLookups(RegistrySettings(mirrors=(f"http://{lab.host}",)), SystemClock())
+    lab.host = "docker.io"
+    assert not (await lab.present()).has_moved
+    with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1 cannot be reached"):
+        await lab.newest()

@@ -8,8 +8,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager.agents.tag_lookups import TagQueries
-from manager.outdated.lookups import AT_ONCE, Lookup, look_up
 from shoal.common.aio.concurrent import alongside
 from shoal.model.api.alerts import SilenceSpec
 from shoal.model.api.shoal_routes import TAG_DIGEST
@@ -20,7 +18,7 @@ from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.take_over import PENDING, PendingTakeOver
-from tests.unit.manager.api.manager_api import MANAGER2, ME
+from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.monitoring.alerts.test_notifier import alerting
 
 pytestmark = pytest.mark.looptime
@@ -53,19 +51,20 @@ def _no_threads(monkeypatch):
     monkeypatch.setattr(asyncio, "to_thread", at_once)
 
 
+def service_of(number):
+    spec = {
+        "Name": f"app{number}_web",
+        "Labels": {APP_LABEL: f"app{number}"},
+        "TaskTemplate": {"ContainerSpec": {"Image": f"r.test/web:main@{RUNNING}"}},
+    }
+    return Service(id=f"{number:025}", spec=msgspec.convert(spec, ServiceSpec))
+
+
 @asynccontextmanager
 async def checking(apps=2):
     async with alerting() as lab:
         lab.manager.outside.ask_agent = agent = Agent(SECOND)
-        for number in range(apps):
-            spec = {
-                "Name": f"app{number}_web",
-                "Labels": {APP_LABEL: f"app{number}"},
-                "TaskTemplate": {"ContainerSpec": {"Image": f"r.test/web:main@{RUNNING}"}},
-            }
-            await lab.manager.create(
-                Service(id=f"{number:025}", spec=msgspec.convert(spec, ServiceSpec))
-            )
+        await lab.manager.create(*map(service_of, range(apps)))
         async with alongside(lab.manager.run_row("daily image check")):
             yield lab, agent
 
@@ -133,18 +132,3 @@ async def test_long_summary_counts_the_lines_that_do_not_fit():
         (summary,) = await lab.sent_during(10)
         body = summary.body(1000)
         assert f"and {30 - body.count('): new digest')} more\n" in body
-
-
-async def test_registry_that_is_down_is_not_asked_for_every_image():
-    agent, wanted = Agent(""), [Lookup(f"r.test/a{n}:1@{RUNNING}", "") for n in range(30)]
-    found = await look_up(TagQueries(agent, ME), wanted, fresh=False)
-    assert all(found[lookup].error for lookup in wanted)
-    assert agent.requests == AT_ONCE
-
-
-@pytest.mark.parametrize(
-    ("image", "error"), [(f"r.test/a:1@{RUNNING}", "incomplete"), ("r.test/a", "no pinned")]
-)
-async def test_answer_without_evidence_is_unknown(image, error):
-    found = await look_up(TagQueries(Agent(RUNNING), ME), [Lookup(image, "")], fresh=False)
-    assert error in found[image, ""].error

@@ -4,6 +4,7 @@ export interface OutdatedReport {
   Images: ImageStatus[];
   Daily: boolean;
   HasChannel: boolean;
+  Warning: string;
 }
 
 export interface ImageStatus {

@@ -54,6 +54,11 @@ const COLUMNS: Column<ImageStatus>[] = [
   { title: "Checked", minor: true, right: true, cell: ({ CheckedAt }) => <Ago time={CheckedAt} /> },
 ];
 
+async function check(): Promise<void> {
+  const { Warning } = await post<OutdatedReport>(ROUTE, { NoCache: true });
+  if (Warning) throw new Error(Warning);
+}
+
 export default function Updates() {
   const report = usePolled<OutdatedReport>(ROUTE, "", POLL_MS, () => true);
   const images = useSearch(
@@ -67,7 +72,7 @@ export default function Updates() {
         label="Check now"
         kind="primary"
         needs="deployer"
-        run={() => post(ROUTE, { NoCache: true }).then(report.reload)}
+        run={() => check().then(report.reload)}
       />
     </>
   );
