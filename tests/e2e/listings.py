@@ -55,6 +55,7 @@ COMPARED = {
     "node reboot": Listing(("--status",), masked=r"(Next|Paused): .*"),
 }
 NOT_COMPARED = {
+    "outdated": "it shows what registries answer now, and fails for an image that is unknown",
     "alerts list": "another name of `alerts ls`",
     "dns list": "another name of `dns ls`",
     "status": "it sums up the other listings; the test requires that it has no problem",
