@@ -18,7 +18,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import peers, waits_for_database
-from manager.backup.volumes.rollout_backups import advancing
+from manager.backup.volumes.rollout_backups import advancing, unawaited
 from manager.backup.volumes.status import (
     Schedule,
     is_requested,
@@ -76,9 +76,7 @@ class VolumeBackups:
         if changes := list(self._record_changes(volumes, covered, now)):
             await self._write(changes)
             return 0.0
-        awaited = filter(None, (advancing(view, w.app, now) for w in view.all_keyed(DataWork)))
-        if groups := [Group(changes, "backup before a rollout") for changes in awaited]:
-            await self._tools.commit.write(groups)
+        if await self._serve_rollouts(now):
             return 0.0
         restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
         reserved = {name for restore in restores for name in _repositories(restore)}
@@ -103,6 +101,20 @@ class VolumeBackups:
         seconds = min([LONGEST_SLEEP, *self._start_due(schedule, able, now)])
         self._start_test(tests)
         return seconds
+
+    async def _serve_rollouts(self, now: datetime) -> bool:
+        """Request, complete and cancel the backups of rollouts. Return whether any was due."""
+        steps = [
+            advancing(self._view, work.app, now) for work in self._view.all_keyed(DataWork)
+        ]
+        for record in unawaited(self._view):
+            self._cancel_all_but(set(self._jobs.running) - {record.id.partition("/")[2]})
+            steps.append((Update(replace(record, order=None, started_at=None)),))
+        if groups := [
+            Group(changes, "backup before a rollout") for changes in steps if changes
+        ]:
+            await self._tools.commit.write(groups)
+        return bool(groups)
 
     async def _write(self, changes: Sequence[Change]) -> None:
         await self._tools.commit.write_each("track volume backups", changes)

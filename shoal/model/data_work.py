@@ -55,6 +55,7 @@ class VersionBackup(Struct, frozen=True, kw_only=True):
 
     Attributes:
         release: that of version `of`, as in `History.release`.
+        images: a checksum of the images of version `before`, which a retry has too.
         failed: a version that had failed on this data, and may have changed it; or 0.
         storage: names the destination that has the snapshots.
         is_replaced: that rollout was a rollback that replaced this data.
@@ -63,6 +64,7 @@ class VersionBackup(Struct, frozen=True, kw_only=True):
     of: int
     before: int
     release: Mapping[str, int]
+    images: int = 0
     failed: int = 0
     storage: str = ""
     snapshots: tuple[KeptSnapshot, ...] = ()

@@ -29,6 +29,7 @@ OTHERS = {
         "apps/rollout/canary/gate.py:_begin",
         "apps/rollout/stored_steps.py:_before",
         "backup/definitions/volume_plan.py:_with_services",
+        "backup/volumes/coming_specs.py:coming_view",
     ),
     "the service is in no version: a one-off task, a canary's candidate, or the ingress": (
         "apps/commands/runs.py:create",

@@ -124,6 +124,7 @@ class Deployer:
         intent = replace(
             intent,
             app=await pinner.pinned(await self.with_volumes_checked(intent.app)),
+            built=pinner.built(intent.app),
             resolved_tags=pinner.resolved_tags(intent.app),
             sources=dict.fromkeys(intent.app.services, source),
             previous_origin=self._origin(app),

@@ -21,6 +21,7 @@ from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
+from manager.data_locks import check_no_swap
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.stop_times import stop_time
@@ -71,6 +72,7 @@ class AppRemover:
     async def plan(self) -> AppRemoval:
         """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
+        check_no_swap(self._memory, self._app)
         if (restore := self._memory.keyed(AppRestore, self._app)) is not None:
             restore.check_ended()  # it would go on, and fill the next app of this name
         volumes = AppVolumes(self._memory, self._app)

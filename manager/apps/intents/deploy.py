@@ -69,9 +69,6 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         orphans=() if request.remove_orphans else orphans,
         forced=tuple(names[key] for key in forced),
         backup=BackupRule.NONE if request.no_backup else BackupRule.TRY,
-        built=frozenset(
-            names[key] for key in names.keys() & {*request.images, *request.unbuilt}
-        ),
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
         commit=request.commit,

@@ -47,7 +47,7 @@ async def with_data_work(
         rollout="",
         stage=Stage.SWAP if rule is BackupRule.NONE else Stage.BACKUP,
         rule=rule,
-        backup=present_data(view, history, plan.version.number),
+        backup=present_data(view, history, plan.version),
     )
     if swap is not None:
         await checks.admit([Update(service) for service in view.services_of_app(app)])

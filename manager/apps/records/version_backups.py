@@ -1,6 +1,7 @@
 """Keeps the backups from before an app's rollouts, and chooses one for a rollback. Pure."""
 
-from datetime import datetime
+from datetime import datetime, timedelta
+from zlib import crc32
 
 from manager.apps.records.history import History
 from manager.store.keyed_changes import edit
@@ -8,8 +9,10 @@ from manager.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change
 from shoal.model.data_work import DataWork, Stage, VersionBackup, VersionBackups
+from shoal.model.defaults import image_of
 
 KEPT_BACKUPS = 30
+RETRY_TIME = timedelta(hours=12)
 
 
 def kept_backups(view: View, app: str, now: datetime) -> list[VersionBackup]:
@@ -27,7 +30,7 @@ def keeping(view: View, app: str, backup: VersionBackup, now: datetime) -> tuple
     return edit(view, VersionBackups, app, now, backups=(*kept, backup))
 
 
-def present_data(view: View, history: History, before: int) -> VersionBackup:
+def present_data(view: View, history: History, coming: AppVersion) -> VersionBackup:
     """Return a backup without snapshots. A partly updated app has the newer release's data."""
     last = history.last_release_change()
     version = history.current or last
@@ -35,7 +38,11 @@ def present_data(view: View, history: History, before: int) -> VersionBackup:
     if (work := view.keyed(DataWork, history.app)) and work.stage is not Stage.PASSED:
         failed = work.backup.failed  # the last rollout has written no service
     return VersionBackup(
-        of=version.number, before=before, release=history.release(version), failed=failed
+        of=version.number,
+        before=coming.number,
+        images=crc32(" ".join(sorted(map(image_of, coming.services.values()))).encode()),
+        release=history.release(version),
+        failed=failed,
     )
 
 
@@ -44,12 +51,21 @@ def backups_of(
 ) -> list[VersionBackup]:
     """Return the backups of a version's release, with the default for a rollback first.
 
-    That is the oldest one since data was last replaced. A later one was taken after another
-    release had run on the data, as before the retry of a failed update.
+    That is the newest one, or that of the first attempt if an update was retried soon. Data
+    that a rollback has replaced under this very release is the last choice.
     """
-    found, replacements = [], 0
-    for backup in kept_backups(view, history.app, now):
-        if backup.release == history.release(version):
-            found.append((replacements, backup))
-        replacements += backup.is_replaced
-    return [backup for _, backup in sorted(found, key=lambda pair: -pair[0])]
+    kept, release = kept_backups(view, history.app, now)[::-1], history.release(version)
+
+    def was_rejected(backup: VersionBackup) -> bool:
+        rollback = history.numbered(backup.before) if backup.is_replaced else None
+        return rollback is not None and history.release(rollback) == release
+
+    if not (own := sorted((b for b in kept if b.release == release), key=was_rejected)):
+        return []
+    default = newest = own[0]
+    for earlier in kept[kept.index(newest) :]:
+        is_recent = newest.taken_at - earlier.taken_at < RETRY_TIME
+        if earlier.is_replaced or earlier.images != newest.images or not is_recent:
+            break
+        default = earlier if earlier in own else default
+    return sorted(own, key=lambda backup: backup != default)

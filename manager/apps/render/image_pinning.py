@@ -115,6 +115,10 @@ class ImagePinner:
             notices=(*app.notices, *sorted(self._notices)),
         )
 
+    def built(self, app: AppSpec) -> frozenset[str]:
+        """Return the services whose images the deploy builds, also for another service."""
+        return frozenset(n for n, s in app.services.items() if image_of(s.spec) in self._built)
+
     def resolved_tags(self, app: AppSpec) -> frozenset[str]:
         """Return the services whose tags `pinned` has resolved."""
         return frozenset(

@@ -75,7 +75,8 @@ def _after_failure(view: View, app: str, now: datetime, *, has_own_backup: bool)
     for good in history.worked()[-1:]:
         backups = backups_of(view, history, good, now)
         if backups and (has_own_backup or history.current != good):
-            command, time = rollback_command(app, good.number), utc_text(backups[0].taken_at)
+            command = rollback_command(app, good.number, backups[0].id if backups[1:] else "")
+            time = utc_text(backups[0].taken_at)
             return (
                 f". If the update has changed the data, `{command}` returns to the backup of"
                 f" {time}, and gives up all later writes"

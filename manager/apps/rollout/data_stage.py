@@ -18,6 +18,7 @@ from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group, Update
 from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.rollouts import AppRollout
 
 
@@ -55,17 +56,36 @@ class DataStage:
             await self._writer.finish(VersionState.FAILED, lambda _, s: failed_by(work, s))
         if work.stage is not Stage.READY:
             return False
-        for step in (step for step in steps() if step.spec.name in work.bound):
-            if step.before and step.action in (Action.REMOVE, Action.RECREATE):
-                await self._writer.remove(step.before)
-            else:
-                await self._writer.bind_to_data(step)
+        try:
+            await self._bind(step for step in steps() if step.spec.name in work.bound)
+        except Unavailable:
+            raise
+        except ClusterError as error:
+            failed = replace(work, stage=Stage.FAILED, error=str(error))
+            await self._writer.commit(lambda: Group((Update(failed),)))
+            return False
         await self._start(name for name in work.stopped if name not in self._rollout.services)
         await self._writer.commit(self._passing)
         return True
 
+    async def _bind(self, steps: Iterable[ServiceStep]) -> None:
+        for step in steps:
+            if step.before and step.action in (Action.REMOVE, Action.RECREATE):
+                await self._writer.remove(step.before)
+            else:
+                await self._writer.bind_to_data(step)
+
     def _giving_up(self) -> Group:
-        work, deadline = self._work, self.deadline
+        work, deadline, cluster = self._work, self.deadline, self._view.cluster()
+        recovered_at = cluster.forced_at if cluster else None
+        if work and work.job and recovered_at and recovered_at > work.created_at:
+            # The record may be from a backup of the store, so the volumes may have either data.
+            is_unknown = work.has_begun_swapping or bool(work.stopped)
+            error = "the replacement of its data was not continued after the cluster's recovery"
+            failed = replace(
+                work, stage=Stage.FAILED, error=error, has_begun_swapping=is_unknown
+            )
+            return Group((Update(failed),) if failed != work else ())
         if work is None or work.stage not in (Stage.BACKUP, Stage.SWAP):
             return Group(())
         if not work.has_begun_swapping and (reason := lost_rights(self._view, self._rollout)):

@@ -21,7 +21,7 @@ from manager.view import View, is_stopped
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Update
-from shoal.model.data_work import DataWork
+from shoal.model.data_work import DataWork, Stage
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 
@@ -107,6 +107,8 @@ def recording(
 
 
 def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[Change, ...]:
+    if work is None and (overtaken := awaited_work(view, rollout.app)):
+        return (Update(replace(overtaken, stage=Stage.PASSED)),)  # so its backup is cancelled
     if work is None:
         return delete(view, DataWork, rollout.app)
     if (broken := broken_swap(view, rollout.app)) is not None:

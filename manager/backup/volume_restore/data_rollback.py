@@ -127,7 +127,12 @@ def _doubts(chosen: VersionBackup, backups: Sequence[VersionBackup]) -> Iterator
             f"version {chosen.failed} had failed before this backup, and may have changed its"
             " data"
         )
-    for later in [backup for backup in backups if backup.taken_at > chosen.taken_at][-1:]:
+    for earlier in [backup for backup in backups if backup.taken_at < chosen.taken_at][:1]:
+        yield (
+            f"the backup of {utc_text(earlier.taken_at)} is older, from before version"
+            f" {earlier.before}: --backup {earlier.id} chooses it"
+        )
+    for later in [backup for backup in backups if backup.taken_at > chosen.taken_at][:1]:
         yield (
             f"the backup of {utc_text(later.taken_at)} is newer, but version {chosen.before}"
             f" may have changed its data: --backup {later.id} chooses it"

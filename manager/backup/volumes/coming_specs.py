@@ -27,9 +27,7 @@ def coming_view(view: Tables, sealer: Sealer, app: str) -> Tables:
     )
     for name, spec in version.services.items():
         present = view.service_named(name)
-        service = (
-            replace(present, spec=spec) if present else Service(id=ServiceID(name), spec=spec)
-        )
+        service = replace(present or Service(id=ServiceID(name), spec=spec), spec=spec)
         if auth := seal_registry_auth(sealer, service.id, logins.get(name, ""), spec):
             service = replace(service, registry_auth=auth)
         draft.apply([Update(service) if present else Create(service)])

@@ -65,12 +65,24 @@ def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
         return (Update(work.after_backup(reason)),)
     records = {volume: record_of(view, volume.key, now) for volume in _volumes(view, app)}
     if missing := [record for v, record in records.items() if _snapshot(work, v) is None]:
-        order = BackupOrder(at=now)
+        order = BackupOrder(at=work.created_at)
         return tuple(put(view, replace(r, order=order)) for r in missing if r.order is None)
     if any(followed_backup(view, record, now) for record in records.values()):
         return ()  # files that were read before a dump are read again
     done = replace(work.after_backup(), warnings=(*work.warnings, *_uncovered(view, app)))
     return Update(done), *keeping(view, app, work.backup, now)
+
+
+def unawaited(view: View) -> Iterator[VolumeBackupRecord]:
+    """Yield the records whose backup was requested for a rollout that waits no longer.
+
+    A dump that went on would block the migration, or fail when its database is replaced.
+    """
+    for record in view.all_keyed(VolumeBackupRecord):
+        work = view.keyed(DataWork, record.app)
+        is_own = work is not None and record.order == BackupOrder(at=work.created_at)
+        if is_own and _awaiting(view, record.app) is None:
+            yield record
 
 
 def _snapshot(work: DataWork, volume: AppVolume) -> KeptSnapshot | None:

@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 
+from manager.apps.rollout.service_stops import stopping
 from manager.apps.status.history import history
 from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps import DeployRequest
@@ -64,6 +65,7 @@ async def test_slow_backup_holds_up_update_but_not_deploy(shop):
     shop.apps.disks.seconds = 200
     assert (await shop.cluster.deploy(release("web:2"))).succeeded
     assert "more than 60 s" in shop.cluster.notices
+    assert (shop.apps.disks.running, set(shop.apps.states().values())) == ([], {"ok"})
     assert (await shop.update("web:3")).succeeded
     (backup,) = shop.backups
     assert (backup.of, contents(shop, backup)) == (2, ["migrated", "photos"])
@@ -77,6 +79,7 @@ async def test_deploy_without_backup_overtakes_waiting_update(shop):
     async with asyncio.timeout(60):
         assert (await shop.cluster.deploy(release("web:2"), no_backup=True)).succeeded
         await waiting
+    assert not shop.apps.disks.running
 
 
 @with_shop
@@ -126,7 +129,28 @@ async def test_dry_run_announces_backup_unless_deploy_builds_the_image(shop):
         intent = await shop.deployer.project("shop", DeployRequest(document=project, **options))
         return " ".join((await shop.deployer.dry_run(intent)).notices)
 
-    project = release("web:2")
+    await shop.update("web:1", worker={"image": "web:1"})
+    project = release("web:2", worker={"image": "web:2"})
     assert "backed up first, for up to 60 s" in await notices(project)
     project["services"]["web"]["build"] = {"context": "."}
     assert "backed up first" not in await notices(project, unbuilt=("web",))
+
+
+@pytest.mark.parametrize("database", ["empty", "stopped", "starting"])
+def test_update_does_not_wait_for_ever_for_database(database):
+    @with_shop
+    async def run(shop):
+        db = shop.cluster.service("db")
+        if database == "empty":
+            shop.apps.write(shop_db="")
+        elif database == "stopped":
+            await shop.apps.manager.write(*stopping(shop.memory, db, shop.apps.now()))
+        else:
+            hung = {**release("")["services"]["db"], "image": "hung"}
+            shop.cluster.start(shop.update("web:1", BackupRule.NONE, db=hung))
+            await asyncio.sleep(10)
+        async with asyncio.timeout(400):
+            assert (await shop.update()).succeeded
+        assert len(shop.backups[0].snapshots) == 2
+
+    run()

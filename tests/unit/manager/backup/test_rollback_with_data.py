@@ -3,17 +3,19 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.volumes.coming_specs import coming_view
 from manager.control.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Delete
-from shoal.model.data_work import BackupRule
+from shoal.model.changes import Delete, Update
+from shoal.model.data_work import BackupRule, DataWork, Stage
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, NotFound, PermissionDenied
 from shoal.model.shoal_labels import JOB_SCHEDULE
-from tests.unit.manager.apps.app_cluster import after
+from shoal.model.volume_backups import AppRestore
+from tests.unit.manager.apps.app_cluster import after, project
 from tests.unit.manager.apps.test_rollout_rights import (
     DEPLOYER,
     account,
@@ -67,8 +69,9 @@ async def test_rollback_restores_release_and_data_and_can_be_undone(shop):
 async def test_retried_update_that_was_rolled_back_keeps_first_backup(shop):
     for _ in range(2):
         verdict = await shop.update("crash:2")
-        assert "`shoal rollback shop 1 --with-data`" in verdict.summary
+        assert "`shoal rollback shop 1 --with-data" in verdict.summary
     assert shop.state == ("web:1", "migrated")
+    assert f"--backup {shop.backups[0].id}`" in verdict.summary
     retry = shop.backups[1].id
     assert f"--backup {retry} chooses it" in await shop.effects()
     assert "Version 2 had failed before this backup" in await shop.effects(backup=retry)
@@ -274,3 +277,76 @@ async def test_present_release_starts_again_if_caller_loses_access(shop):
     await asyncio.sleep(60)
     assert (shop.state, shop.stopped) == (NEW, set())
     assert shop.cluster.running("db")
+
+
+@pytest.mark.parametrize(("image", "pause"), [("crash:3", 13 * HOUR), ("web:2", 1)])
+def test_earlier_failed_update_costs_no_later_writes(image, pause):
+    @with_shop
+    async def run(shop):
+        await shop.update("crash:3")
+        shop.apps.write(shop_db="more rows")
+        await asyncio.sleep(pause)
+        await shop.update(image)
+        assert f"--backup {shop.backups[0].id} chooses it" in await shop.effects()
+        assert (await shop.roll_back()).succeeded
+        assert shop.state == ("web:1", "more rows")
+
+    run()
+
+
+async def without_driver(shop, stage: Stage) -> asyncio.Task:
+    """Return a rollback whose app is stopped, and whose work has reached the stage."""
+    rollback = await shop.rolling_back(lambda work: len(work.stopped) == 3)
+    shop.apps.manager.leading.cancel()
+    await asyncio.sleep(60 if stage is Stage.READY else 0)
+    assert shop.memory.keyed(DataWork, "shop").stage is stage
+    return rollback
+
+
+@pytest.mark.parametrize("stage", [Stage.SWAP, Stage.READY])
+@pytest.mark.parametrize("is_new_cluster", [False, True])
+def test_recovered_cluster_starts_no_release_on_unknown_data(stage, is_new_cluster):
+    @with_shop
+    async def run(shop):
+        await shop.update()
+        rollback = await without_driver(shop, stage)
+        with pytest.raises(Conflict, match="is replacing the data"):
+            await shop.cluster.remover.remove()
+        forgotten = shop.memory.all_keyed(AppRestore) if is_new_cluster else ()
+        cluster = replace(shop.memory.cluster(), forced_at=shop.apps.now())
+        await shop.apps.manager.write(Update(cluster), *map(Delete, forgotten))
+        await shop.apps.change_leader(600)
+        await asyncio.sleep(5)
+        async with changing_leaders(shop.cluster, HOUR):
+            assert "recovery. shop stays stopped" in (await rollback).summary
+            assert len(shop.stopped) == 3
+            assert (await shop.roll_back(version=1)).succeeded
+        assert shop.state == OLD
+
+    run()
+
+
+@with_shop
+async def test_specs_follow_data_if_caller_loses_access_after_swap(shop):
+    await shop.update()
+    await shop.apps.manager.create(account(*DEPLOYER))
+    with acting_as(caller(*DEPLOYER)):
+        rollback = await shop.rolling_back(lambda work: work.has_begun_swapping)
+    await change_account(shop.cluster, account(*DEPLOYER), None)
+    assert "no longer has access" in (await rollback).summary
+    assert (shop.state, shop.starts) == (OLD, set())
+
+
+@with_shop
+async def test_app_stays_stopped_if_earlier_spec_is_refused_after_swap(shop):
+    public = {"image": "api", "ports": [{"target": 80, "published": "8080"}]}
+    await shop.update("web:1", api=public)
+    await shop.update(api={"image": "api"})
+    rollback = await shop.rolling_back(lambda work: work.stopped)
+    assert (await shop.cluster.deploy(project(api=public), "blog")).succeeded
+    summary = (await rollback).summary
+    assert ("8080" in summary, "shop stays stopped" in summary, shop.starts) == (
+        True,
+        True,
+        set(),
+    )
