@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from manager.apps.records.versions import running_rollout
 from manager.apps.rollout.controller import Rollouts
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.pauses import IMAGE_CHECK, SCHEDULED_UPDATES
@@ -14,13 +15,14 @@ from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.image_checks import DailyImageCheck
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import AppRestore
@@ -134,6 +136,14 @@ def has_scheduled_updates(view: View) -> bool:
     return bool(view.all_keyed(ScheduledUpdates)) or any(SCHEDULED_UPDATES.subjects(view))
 
 
+def affects_scheduled_updates(event: Event, view: View) -> bool:
+    """Tasks matter only during a rollout, where they show whether a new image has run."""
+    if not isinstance(event.object, Task):
+        return True
+    app = app_of(event.object.service_spec.labels)
+    return bool(view.keyed(ScheduledUpdates, app) and running_rollout(view, app))
+
+
 def scheduled_updates(m: ManagerParts, c: Context) -> Reconcile:
     from manager.scheduled_updates.controller import ScheduledUpdater
 
@@ -144,7 +154,16 @@ OF_UPDATES: Controller[ManagerParts] = Controller(
     "scheduled updates",
     Scope.LEADER,
     scheduled_updates,
-    woken_by=(Service, ServiceStop, SpecJournal, AppRollout, AppRestore, ScheduledUpdates),
+    woken_by=(
+        Service,
+        ServiceStop,
+        SpecJournal,
+        AppRollout,
+        AppRestore,
+        ScheduledUpdates,
+        Task,
+    ),
+    only_if=affects_scheduled_updates,
     batch_seconds=1.0,
     needed_if=has_scheduled_updates,
     pauses=SCHEDULED_UPDATES.holds,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.records.busy_apps import is_updating, why_busy
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.history_store import read_history
-from manager.apps.records.rejected_images import rejected_images
+from manager.apps.records.rejected_images import rejected_images, unstarted_images
 from manager.apps.records.versions import followed_version
 from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.pauses import SCHEDULED_UPDATES
@@ -91,7 +91,9 @@ def _with_schedules(
         elif service.failure and service.failure.after < _last_release(view, record.app):
             service = replace(service, failure=None)
         services[name] = service
-    return replace(record, services=services, rejected=rejected_images(view, record.app))
+    rejected = rejected_images(view, record.app)
+    unstarted = unstarted_images(view, record.app, rejected)
+    return replace(record, services=services, rejected=rejected, unstarted=unstarted)
 
 
 def _last_release(view: View, app: str) -> int:

@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
@@ -67,7 +68,12 @@ class Wiki:
 @pytest.fixture
 def wiki(images: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Wiki]:
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
-    node = Cluster(f"iu{os.getpid() % 100000}")
+    with running_wiki(Cluster(f"iu{os.getpid() % 100000}"), tmp_path) as found:
+        yield found
+
+
+@contextmanager
+def running_wiki(node: Cluster, tmp_path: Path) -> Iterator[Wiki]:
     try:
         node.up(1, 0)
         node.load("busybox-latest")

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Depend
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.records.busy_apps import is_updating, why_busy
-from manager.apps.records.rejected_images import has_failed, rejected_images
+from manager.apps.records.rejected_images import has_failed, rejected_images, unstarted_images
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import FollowedTag
@@ -72,7 +72,13 @@ class UpdateChoice:
         """Return the intent. `pinned` may lack the services whose tags have not moved."""
         specs: dict[str, ServiceSpec] = {}
         skipped: set[str] = set()
-        rejected = {image for images in self._rejected.values() for image in images}
+        unstarted = unstarted_images(self._view, self._app, self._rejected)
+        rejected = {
+            image
+            for name, images in self._rejected.items()
+            for image in images
+            if image not in unstarted.get(name, ())
+        }
         for name in filter(self._chosen.__contains__, self._waits):
             (running,) = named(self._view, [self._services[name].spec])
             image = image_of(pinned.get(name, running))

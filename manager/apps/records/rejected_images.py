@@ -3,7 +3,7 @@
 Journals and canaries have these facts only for a while, so an app with a schedule stores them.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from manager.orchestration.orchestrator.spec_journal import entries_of, spec_of
 from manager.view import View
@@ -12,9 +12,11 @@ from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
 
 _KEPT = 10
+_STARTED = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 _FAILURES = (Outcome.FAILED, Outcome.SILENT)
 
 
@@ -27,6 +29,31 @@ def rejected_images(view: View, app: str) -> dict[str, tuple[str, ...]]:
         for service in view.services_of_app(app)
         if (images := _of_service(view, app, service, stored.get(service.spec.name, ())))
     }
+
+
+def unstarted_images(
+    view: View, app: str, rejected: Mapping[str, Iterable[str]]
+) -> dict[str, tuple[str, ...]]:
+    """Return by service the images that are not to blame, because no task got to run them."""
+    record, found = view.keyed(ScheduledUpdates, app), {}
+    for service in view.services_of_app(app):
+        name, canary = service.spec.name, view.keyed(Canary, service.id)
+        tasks = [*view.tasks_of_service(service.id)]
+        tasks += view.tasks_of_service(canary.candidate) if canary else ()
+        images = set(record.unstarted.get(name, ()) if record else ())
+        images &= {*rejected.get(name, ()), *(image_of(task.service_spec) for task in tasks)}
+        images |= {image_of(task.service_spec) for task in tasks if task.status.err}
+        images -= {image_of(task.service_spec) for task in tasks if _got_image(task)}
+        if images:
+            found[name] = tuple(sorted(images))
+    return found
+
+
+def _got_image(task: Task) -> bool:
+    return (
+        bool(task.status.container and task.status.container.container_id)
+        or task.status.state in _STARTED
+    )
 
 
 def has_failed(view: View, service: Service) -> bool:

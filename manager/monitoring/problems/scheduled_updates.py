@@ -41,7 +41,7 @@ def failed_updates(view: View) -> Iterator[Problem]:
         then = (
             "Nothing was changed"
             if is_refused
-            else "The schedule skips images that have failed"
+            else "The schedule skips an image that ran and failed"
         )
         outcome = "could not begin" if is_refused else "has failed"
         yield Problem(

@@ -43,6 +43,7 @@ class ScheduledUpdates(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         rejected: by service, the pinned images that have failed or were rolled back.
+        unstarted: by service, the images that no task got to run, as after a failed pull.
     """
 
     table = "app-updates"
@@ -51,3 +52,4 @@ class ScheduledUpdates(KeyedObject, frozen=True, kw_only=True, gc=False):
     services: Mapping[str, ScheduledService] = {}
     attempt: UpdateAttempt | None = None
     rejected: Mapping[str, tuple[str, ...]] = {}
+    unstarted: Mapping[str, tuple[str, ...]] = {}

@@ -6,8 +6,10 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.plan import pipeline
 from manager.apps.records.rejected_images import rejected_images
+from manager.control.services import ServiceUpdate
 from manager.git.branches import successor
 from manager.monitoring.alerts.rules import is_alerted
 from manager.monitoring.problems.scheduled_updates import failed_updates
@@ -32,6 +34,7 @@ from tests.unit.manager.apps.canary_cluster import (
     web,
     with_canaries,
 )
+from tests.unit.manager.apps.test_node_faults import FULL, OFFLINE
 from tests.unit.manager.apps.test_updates import (
     MIGRATED,
     contents,
@@ -302,3 +305,34 @@ async def test_image_is_not_tried_while_its_service_has_no_node(shop: AppCluster
     await run_schedule(shop, 5)
     assert "web waits for a node" in alert(shop)
     assert list(shop.versions()) == [1]
+
+
+@pytest.mark.parametrize(("service", "fault"), [(WEB, FULL), (web("web") | WEB, OFFLINE)])
+def test_image_whose_pull_failed_is_tried_again(service, fault) -> None:
+    @with_canaries
+    async def run(cluster: CanaryCluster) -> None:
+        shop = cluster.shop
+        await report_abilities(shop.manager, OWN_CAPABILITIES)
+        await shop.deploy(project(web=service))
+        shop.moved, shop.start_fault = {"web": "new"}, lambda _: fault
+        await run_schedule(shop, 200)
+        assert "has failed" in alert(shop)
+        shop.start_fault = lambda _: None
+        await run_schedule(shop, 90)
+        assert (contents(shop, "web"), alert(shop)) == (["new"], "")
+
+    run()
+
+
+@upgraded
+async def test_label_that_is_added_after_a_rollback_skips_its_digest(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"))
+    shop.moved = {"web": "new"}
+    await update(shop)
+    await shop.rollback()
+    service = shop.service("web")
+    spec = replace(service.spec, labels=service.spec.labels | WEB["deploy"]["labels"])
+    recorder = VersionRecorder(shop.manager.operations, shop.manager.clock)
+    await recorder.update(service.id, ServiceUpdate(spec=spec, version=service.version))
+    await run_schedule(shop)
+    assert (contents(shop, "web"), alert(shop)) == (["web"], "")

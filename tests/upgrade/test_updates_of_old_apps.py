@@ -1,0 +1,49 @@
+"""An app that an earlier release has deployed is updated without a new deploy."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.test_image_updates import running_wiki
+from tests.polling import eventually
+from tests.upgrade.versions import TODAY, Version, since_second
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+
+
+@since_second
+def test_update_moves_only_the_followed_tag_of_an_old_app(
+    release: Version, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    build_images()
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
+    node = Cluster(f"ou{os.getpid() % 100000}")
+    node.shoal = (str(release.shoal),)
+    with running_wiki(node, tmp_path) as wiki:
+        digest = wiki.publish("one")
+        wiki.write(web=wiki.image, exact=f"{wiki.image}@{digest}", own=f"{wiki.registry}/own:1")
+        project = json.loads(wiki.file.read_text())
+        project["services"]["own"]["build"] = {
+            "dockerfile_inline": "FROM busybox\nENV RELEASE=own"
+        }
+        wiki.file.write_text(json.dumps(project))
+        wiki.shoal(f"deploy -f {wiki.file} --name wiki")
+        containers = node.containers()
+        node.sandbox("stop", "m1")
+        node.shoal = (str(TODAY.shoal),)
+        node.sandbox("start", "m1")
+        eventually(
+            lambda: node.call("m1", "/nodes"),
+            lambda nodes: nodes and nodes[0]["Status"]["State"] == "ready",
+        )
+
+        assert "wiki is up to date in web" in wiki.shoal("update wiki")
+        assert node.containers() == containers
+        assert wiki.publish("two") in wiki.shoal("outdated wiki --json")
+        assert "service own keeps its image: a deploy builds it" in wiki.shoal("update wiki")
+        assert (wiki.release(), wiki.release("exact")) == ("two", "one")
+        wiki.shoal("rollback wiki")
+        assert wiki.release() == "one"
