@@ -36,6 +36,7 @@ COMPARED = {
     "secret ls": Listing(_OF_APP),
     "domain ls": Listing(_OF_APP, ignored="DNS NotAfter"),
     "git ls": Listing(ignored="Polled Paused", masked=r"[\d.]+(?=:\d+/hooks)"),
+    "git grants": Listing(("pushed", "--json")),
     # A dump is loaded into other files, and an anonymous volume may get another name.
     "volume ls": Listing(ignored="ID Nodes Hostname CreatedAt Size", masked=r"[0-9a-f]{64}"),
     # Backups are paused until the take-over, and a backup cannot have its own result.
@@ -67,6 +68,10 @@ NOT_COMPARED = {
     "doctor": "it checks one host",
     "cluster ls": "it lists what the laptop has saved",
     "sandbox ls": "it lists this machine's sandboxes",
+    "logs": "they are lost with the nodes",
+    "deploy": "it changes an app",
+    "update": "it changes an app",
+    "rollback": "it changes an app",
     "sandbox up": "it creates a sandbox",
     "token create": "it creates a token",
     "dashboard": "it creates a sign-in link",

@@ -45,6 +45,7 @@ def use_every_feature(site: Site, stack: ExitStack) -> None:
         {"compose.yaml": json.dumps({"services": {"web": IDLE}}), "Dockerfile": DOCKERFILE}
     )
     site.shoal("git", "add", "pushed", repository.https_url, f"--ca={server.ca}")
+    site.shoal("git", "grant", "pushed", "--volume", "photos")
     site.shoal(
         "access", "add", "ann", "--role", "viewer", "--dir", str(site.laptop.home / "ann")
     )
