@@ -33,7 +33,8 @@ def parse_url(text: str) -> Location:
         url, login = found[1] + found[3], found[2]
     if len(url) > MAX_LENGTH or " " in url:
         raise InvalidArgument(
-            f"give only the repository's URL: at most {MAX_LENGTH} characters, without spaces"
+            f"give only the repository's URL: at most {MAX_LENGTH} characters, with %20"
+            " for each space"
         )
     server = parse_address(url).server
     if not 0 < server.port < 1 << 16:

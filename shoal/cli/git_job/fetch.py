@@ -56,9 +56,10 @@ def _too_large() -> ResourceExhausted:
 
 async def commit_times(remote: Remote, commits: Sequence[str], scratch: Path) -> CommitTimes:
     """Fetch commits without their history, and without their files if the server can."""
-    object_format = _object_format(commits)
+    object_format, directory = _object_format(commits), scratch / "commits"
+    directory.mkdir()  # git refuses `scratch`, which belongs to root
     with logged_in(remote, scratch) as login:
-        git = partial(login.git, login.address, scratch)
+        git = partial(login.git, login.address, directory)
         try:
             async with time_limit(limits.POLL_SECONDS, f"the poll of {remote.url}"):
                 await git("init", "--quiet", "--template=", object_format)

@@ -21,6 +21,8 @@ from shoal.common.clock import SystemClock
 from shoal.model.git.addresses import Server
 from shoal.model.git.jobs import (
     Branches,
+    CommitTimes,
+    DateCommits,
     DeployCommit,
     GitJob,
     HostKeys,
@@ -80,6 +82,8 @@ async def test_jobs_run_with_the_hosts_programs(agent, server, program):
             await run(engine, ssh, ListBranches()),
         )
         deployed = await run(engine, over_https(server, shop), deploy_of(commit))
+        dated = await run(engine, ssh, DateCommits((commit,)))
+    assert dated.result == CommitTimes({commit: int(shop.git("log", "--format=%ct"))})
     assert scanned.result == HostKeys((server.host_key,)), scanned
     assert listed.result == Branches({"main": commit}, "main"), listed
     assert "is set but empty" in deployed.result.message, deployed  # the test has no cluster
