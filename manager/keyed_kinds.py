@@ -30,7 +30,7 @@ from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
-from shoal.model.apps.data_upgrades import DataUpgrade
+from shoal.model.apps.data_upgrades import DataUpgrades
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
@@ -173,7 +173,7 @@ KINDS = (
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),
-    Kind(DataUpgrade, Owner.APP, Lifetime.HISTORY, is_numbered=True),
+    Kind(DataUpgrades, Owner.APP, Lifetime.HISTORY),
     Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),

@@ -6,6 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.control.lookup import find_node
+from manager.data_locks import awaited_work
 from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
@@ -36,7 +37,9 @@ from shoal.model.api.volume_transfer import (
     VolumeHold,
     VolumePlace,
 )
+from shoal.model.apps.data_upgrades import DataUpgrades
 from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.data_work import Stage, rollback_command
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -130,6 +133,14 @@ def awaited_reboot(view: View, request: HoldRequest) -> str:
     return ""
 
 
+def switching_volumes(view: View) -> Iterator[str]:
+    """Yield the volumes that are getting the files of another version of PostgreSQL."""
+    for record in view.all_keyed(DataUpgrades):
+        work = awaited_work(view, record.app)
+        if work is not None and (work.job, work.stage) == (record.job, Stage.SWAP):
+            yield from (name for s in record.switches for name in (s.volume, s.copy, s.source))
+
+
 def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> VolumeHold:
     """Create a volume hold; refuse a move that would separate a service from its data."""
     volumes = request.volumes
@@ -152,6 +163,7 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
     )
     for volume in volumes:
         check_only_primary(view, volume, hold.nodes)
+        _check_no_upgrade(view, volume, is_written=source is None)
     for other in view.all_keyed(VolumeHold):
         if _overlap(hold, other):
             raise Conflict(
@@ -165,6 +177,19 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
         _check_source(view, volumes, source, target)
         _check_target(view, volumes, source, target)
     return hold
+
+
+def _check_no_upgrade(view: View, volume: str, *, is_written: bool) -> None:
+    if volume in switching_volumes(view):
+        raise Conflict(f"volume {volume} is changing its version of PostgreSQL: wait for that")
+    for record in view.all_keyed(DataUpgrades) if is_written else ():
+        for kept in (kept for kept in record.copies if kept.switch.copy == volume):
+            if not report_of(view, kept.switch.node_id).lacks(volume):
+                raise FailedPrecondition(
+                    f"volume {volume} keeps the files of another version of PostgreSQL:"
+                    f" `{rollback_command(record.app, kept.version)}` returns to them, and"
+                    " gives up all later writes"
+                )
 
 
 def _check_plain(view: View, volumes: tuple[str, ...], source: Node) -> None:

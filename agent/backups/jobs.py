@@ -15,6 +15,7 @@ from agent.backups.guards import check_room, guarded
 from agent.backups.restore_test import RestoreTest
 from agent.backups.temporary_service import TemporaryService
 from agent.backups.upgrade.conversion import Conversion
+from agent.backups.upgrade.files import check_upgradable
 from agent.backups.upgrade.swap import Swap
 from agent.engine.engine import Engine
 from agent.engine.task_images import ImagePuller
@@ -37,6 +38,7 @@ from shoal.model.volume_jobs import (
     DumpLoader,
     RestoreJob,
     RestoreTestJob,
+    Servers,
     Staged,
     SwitchJob,
     Tested,
@@ -99,13 +101,18 @@ class VolumeJobs:
         engine, switch = self._engine, job.switch
         async with self._swapping:  # an earlier leader's swap may still run
             swap = await asyncio.to_thread(Swap, engine, switch)
+        servers = (
+            None if swap.is_done or switch.source else await self._servers(job, swap.files)
+        )
+        if job.only_checks:
+            yield Staged(id="")
+            return
+        await asyncio.to_thread(swap.check)
         async with staging_directory(engine) as directory:
             compared, warnings = "", list[str]()
-            if not (swap.is_done or switch.source):
-                if job.servers is None:
-                    raise InvalidArgument("an upgrade needs both servers", field="Servers")
+            if servers is not None:
                 conversion = Conversion(
-                    engine.execs, self._postgres, switch, job.servers, directory, report
+                    engine.execs, self._postgres, switch, servers, directory, report
                 )
                 subject = f"a second copy of volume {switch.volume}"
                 async with guarded(partial(check_room, directory, subject)):
@@ -113,6 +120,15 @@ class VolumeJobs:
                 await asyncio.to_thread(sync_file_system, directory)
             async with self._offered(partial(swap.run, directory / FILES_DIRECTORY)) as name:
                 yield Staged(id=name, compared=compared, warnings=tuple(warnings))
+
+    async def _servers(self, job: SwitchJob, files: Path) -> Servers:
+        """Return the servers of an upgrade, once nothing is known to be in its way."""
+        if job.servers is None:
+            raise InvalidArgument("an upgrade needs both servers", field="Servers")
+        await asyncio.to_thread(check_upgradable, files, job.switch.present)
+        for loader in (job.servers.old, job.servers.new):
+            await self._postgres(loader).fetch_images(job.switch.volume)
+        return job.servers
 
     def _postgres(self, loader: DumpLoader) -> TemporaryService:
         images, kind = self._images(), DumpFormat.POSTGRES

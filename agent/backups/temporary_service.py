@@ -121,6 +121,9 @@ class TemporaryService:
         finally:
             await uninterrupted(self._clean_up())
 
+    async def fetch_images(self, volume: str) -> None:
+        await self._images.fetch(loading_request(self._loader, volume, volume, ()))
+
     def _new_volume(self) -> Volume:
         self._volumes.append(self._engine.volumes.ensure(claimed_by=self._id))
         return self._volumes[-1]

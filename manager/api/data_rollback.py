@@ -9,6 +9,9 @@ from manager.api.apps import ask_to_confirm, roll_out
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.intents.kinds import DataSwap, Rollback
+from manager.apps.plan.databases.findings import Mismatch
+from manager.apps.plan.databases.switches import kept_copies, requesting
+from manager.apps.plan.pipeline import Pipeline
 from manager.apps.records.history_store import existing_history
 from manager.apps.records.rollback_choice import rollback_version
 from manager.apps.records.versions import missing_app
@@ -70,15 +73,30 @@ class DataRollbackHandlers:
             raise missing_app(view, app)
         version = rollback_version(history, intent.version)
         run = ROLLBACK_RUN + operations.ids.new()
-        planned = plan_data_rollback(view, history, version, request.backup, now)
+        mismatches = await self._mismatches(intent)
+        planned = plan_data_rollback(view, history, version, request.backup, now, mismatches)
         nodes = NodeVolumes(self._backend.agents)
-        await rights.check_caller(view, planned.volumes, nodes, operations.checks)
+        await rights.check_caller(
+            view, (*planned.volumes, *planned.switches), nodes, operations.checks
+        )
 
         def restoring(view: View) -> Sequence[Change]:
-            return [
-                put(view, restore_requests.new_restore(view, app, run, planned.volumes, now))
-            ]
+            changes = list(requesting(view, app, run, planned.switches, now))
+            if volumes := planned.volumes:
+                changes.append(
+                    put(view, restore_requests.new_restore(view, app, run, volumes, now))
+                )
+            return changes
 
         retry = rollback_command(app, version.number, planned.backup)
         swap = DataSwap(job=run, bound=tuple(history.live), retry=retry, change=restoring)
         return replace(intent, swap=swap), planned
+
+    async def _mismatches(self, intent: Rollback) -> Sequence[Mismatch]:
+        """Return the upgraded databases whose present files the rollback could not open."""
+        backend, copies = self._backend, kept_copies(self._operations.memory, intent.app.name)
+        if not (upgraded := {kept.switch.volume for kept in copies}):
+            return ()
+        pipeline = Pipeline(self._operations, backend.clock, backend.ask_agent)
+        planned = await pipeline.plan(replace(intent, skip_data_check=True), is_dry_run=True)
+        return [found for found in planned.plan.mismatches if found.files.source in upgraded]

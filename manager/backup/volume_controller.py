@@ -13,6 +13,7 @@ from manager.backup.due import LONGEST_SLEEP
 from manager.backup.restore_tests import RestoreTests
 from manager.backup.take_over import paused_place
 from manager.backup.volume_restore.restore_job import RestoreJob
+from manager.backup.volume_restore.switch_job import Switches, due_switches
 from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
@@ -32,6 +33,7 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store.keyed_changes import insert
+from manager.volume_moves import switching_volumes
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Delete, Group, Update
@@ -89,10 +91,13 @@ class VolumeBackups:
         ]
         tests = self._due_tests(covered, restores, now)
         goes_on = self._tested is not None and any(_is_same(self._tested, v) for v in tests)
-        keys = {*(v.key for v in able), *(r.run for r in restores)}
+        switches = {record.job: record.app for record in due_switches(view)}
+        keys = {*(v.key for v in able), *(r.run for r in restores), *switches}
         self._cancel_all_but(keys | {_TEST} if goes_on else keys)
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
+        for job, app in switches.items():
+            self._jobs.start(job, Switches(self._tools, app, job).run)
         if changes := list(self._abandoned_backups(able)):
             await self._write(changes)
             return 0.0
@@ -237,7 +242,8 @@ class VolumeBackups:
         )
 
     def _is_held(self, volume: AppVolume) -> bool:
-        return any(volume.volume in hold.volumes for hold in self._view.all_keyed(VolumeHold))
+        held = [name for hold in self._view.all_keyed(VolumeHold) for name in hold.volumes]
+        return volume.volume in (*held, *switching_volumes(self._view))
 
     def _has_room(self, volume: AppVolume) -> bool:
         running = self._backups.values()

@@ -77,9 +77,13 @@ class Servers(FullJSON, frozen=True, kw_only=True):
 
 
 class SwitchJob(FullJSON, frozen=True, kw_only=True):
-    """Stage the files of another major version. `servers` make them, if no copy has them."""
+    """Stage the files of another major version. `servers` make them, if no copy has them.
+
+    With `only_checks`, the node checks the files and fetches the images, but stages nothing.
+    """
 
     switch: DataSwitch
+    only_checks: bool = False
     servers: Servers | None = None
 
 

@@ -55,10 +55,10 @@ class SmallDisk(Cluster):
 
 
 @contextmanager
-def small_disk(workers: int, managers: int = 1) -> Iterator[SmallDisk]:
+def small_disk(workers: int, managers: int = 1, megabytes: int = 400) -> Iterator[SmallDisk]:
     """Start the hosts and load the `busybox` image."""
     with tempfile.TemporaryDirectory(prefix="disk") as place:
-        size = f"size={400 * managers}m"
+        size = f"size={megabytes * managers}m"
         subprocess.run(["mount", "-t", "tmpfs", "-o", size, "none", place], check=True)
         hosts = SmallDisk(Path(place))
         try:

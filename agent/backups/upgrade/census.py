@@ -12,7 +12,11 @@ from shoal.model.errors import FailedPrecondition
 
 _SHOWN = 5
 _PASSWORD = "the password of role"  # noqa: S105 - the name of a fact
-_LOCALE = "the encoding and locale of database"
+_ADVICE = {
+    "the encoding and locale of database": "set the old ones in POSTGRES_INITDB_ARGS",
+    "POSTGRES_USER": "change it in a later deploy",
+    **dict.fromkeys(("table", "sequence"), "pause any job in the server that writes to it"),
+}
 
 _SESSIONS = r"""
 export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off -c role=none'
@@ -133,5 +137,5 @@ def _differences(old: Census, new: Census) -> Iterator[str]:
         elif after != before and kind in (_PASSWORD, "role"):
             yield f"{subject} has changed"
         elif after != before:
-            advice = " (set the old ones in POSTGRES_INITDB_ARGS)" if kind == _LOCALE else ""
+            advice = f" ({_ADVICE[kind]})" if kind in _ADVICE else ""
             yield f"{subject}: {before} before, {after} now{advice}"

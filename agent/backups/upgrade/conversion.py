@@ -6,7 +6,6 @@ again at any moment.
 
 import asyncio
 import gzip
-import shutil
 from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, suppress
@@ -18,15 +17,12 @@ from agent.backups.files import other_files
 from agent.backups.scripts import Script, ScriptFailed, last_lines
 from agent.backups.temporary_service import SERVER_WAIT_SECONDS, TemporaryService
 from agent.backups.upgrade import census, files
-from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.execs import Execs
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.linux.disk_space import is_full
 from shoal.model.apps.data_upgrades import DataSwitch
-from shoal.model.errors import FailedPrecondition, ResourceExhausted
-from shoal.model.formats.units import format_size
+from shoal.model.errors import FailedPrecondition
 from shoal.model.volume_jobs import DumpLoader, Servers
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
 
@@ -66,8 +62,6 @@ class Conversion:
 
     async def run(self, volume: Path) -> str:
         """Convert the files in `volume`; return what was compared."""
-        await asyncio.to_thread(files.check_upgradable, volume, self._switch.present)
-        await asyncio.to_thread(_check_room, volume)
         self._report(f"copying the files of {self._old}")
         await _copy(volume, self._outer)
         before = await self._read_old()
@@ -167,15 +161,6 @@ class Conversion:
     def _script(self, server: Container, title: str, work: str, **env: str) -> Script:
         env["SHOAL_WAIT"] = str(SERVER_WAIT_SECONDS)
         return Script(self._execs, server, title, POSTGRES.script(work), env)
-
-
-def _check_room(volume: Path) -> None:
-    size, usage = measure_files(volume)[0], shutil.disk_usage(volume)
-    if is_full(usage.free - size, usage.total):
-        raise ResourceExhausted(
-            f"the node's disk has no room for a second copy of the data ({format_size(size)})"
-            f" and its dump; {format_size(usage.free)} are free: free some space, and try again"
-        )
 
 
 async def _copy(source: Path, target: Path) -> None:

@@ -1,14 +1,19 @@
 """Reads a PostgreSQL data directory that no server uses. Blocking; follows no symbolic link."""
 
 import os
+import shutil
 import stat
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from agent.backups.databases.detection import below, data_directories
 from agent.backups.databases.postgres import STANDBY_FILES
+from agent.disk.tree_sizes import measure_files
+from shoal.common.linux.disk_space import is_full
 from shoal.model.apps.data_upgrades import MajorFiles
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, ResourceExhausted
+from shoal.model.formats.units import format_size
 
 _CONTROL_BYTES = 8192
 
@@ -48,6 +53,17 @@ def check_upgradable(volume: Path, files: MajorFiles) -> None:
             "the database has tablespaces or its write-ahead log outside of its directory:"
             " save the output of pg_dumpall, deploy the new image with new volumes, and load"
             " the dump with psql"
+        )
+    with suppress(FileNotFoundError):  # the running server has just deleted a file
+        _check_room(volume)
+
+
+def _check_room(volume: Path) -> None:
+    size, usage = measure_files(volume)[0], shutil.disk_usage(volume)
+    if is_full(usage.free - size, usage.total):
+        raise ResourceExhausted(
+            f"the node's disk has no room for a second copy of the data ({format_size(size)})"
+            f" and its dump; {format_size(usage.free)} are free: free some space, and try again"
         )
 
 

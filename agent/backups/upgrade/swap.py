@@ -48,8 +48,6 @@ class Swap:
                 f" {switch.present.major} {also} {switch.wanted.major}"
             )
         self._control = control_file(self.files, switch.present)
-        if not self.is_done:
-            self._check()
 
     async def run(self, staged: Path) -> None:
         """Swap. `staged` has the wanted files, unless the switch has a source."""
@@ -58,11 +56,11 @@ class Swap:
     async def _run(self, staged: Path) -> None:
         engine, switch = self._engine, self._switch
         if not self.is_done:
-            await asyncio.to_thread(self._check)
+            await asyncio.to_thread(self.check)
             copy = await asyncio.to_thread(self._new_copy)
 
             async def fill_copy() -> None:
-                self._check()
+                self.check()
                 if not switch.source:
                     archives.exchange(staged, copy)
                 elif not has_files(copy, switch.wanted):
@@ -76,7 +74,10 @@ class Swap:
             with suppress(Conflict):  # a stopped container mounts it; it stays, empty
                 await asyncio.to_thread(engine.volumes.remove, switch.source, engine.users_of)
 
-    def _check(self) -> None:
+    def check(self) -> None:
+        """Raise if the swap would lose a write, or overwrite another volume."""
+        if self.is_done:
+            return
         engine, switch = self._engine, self._switch
         for name in filter(None, (switch.volume, switch.copy, switch.source)):
             check_unused(engine, name)

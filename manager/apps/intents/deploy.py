@@ -73,6 +73,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         origin=request.origin or origin_of(request.written),
         commit=request.commit,
         confirmed=request.confirmed,
+        upgrade_data=request.upgrade_data,
         skip_data_check=request.skip_data_check,
         canary=request.canary,
         request_id=request.request_id,

@@ -71,6 +71,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         reseeded: unselected services that only get the new seed of a shared volume.
         built: services whose images this deploy builds.
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
+        upgrade_data: PostgreSQL's files are converted for an image of a newer major version.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
     """
@@ -84,6 +85,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     reseeded: frozenset[str] = frozenset()
     built: frozenset[str] = frozenset()
     is_unbuilt: bool = False
+    upgrade_data: bool = False
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None
     previous_origin: ProjectOrigin | None = None

@@ -35,6 +35,7 @@ from manager.apps.plan.checkout_risks import checkout_risks
 from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.survey import survey_databases
+from manager.apps.plan.databases.upgrades import with_upgrades
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
@@ -133,7 +134,8 @@ class Pipeline:
         await check_node_versions(self._memory, plan, ask)
         plan = await self._placed(view, target, plan)
         found = await survey_databases(view, target, plan, operations, ask)
-        plan = guarded(view, plan, intent, found)
+        target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
+        plan = guarded(view, plan, target.intent, found)
         if not isinstance(intent, Scale):
             plan = await with_canaries(view, target, plan, operations, ask, now)
         history = rendered.state.history

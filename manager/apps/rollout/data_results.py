@@ -11,7 +11,14 @@ from manager.apps.records.version_backups import backups_of
 from manager.data_locks import way_out, work_of
 from manager.view import View
 from shoal.model.api.apps import Progress
-from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage, rollback_command
+from shoal.model.data_work import (
+    DEPLOY_WAIT,
+    ROLLBACK_RUN,
+    BackupRule,
+    DataWork,
+    Stage,
+    rollback_command,
+)
 from shoal.model.formats.wording import utc_text
 from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StepState
@@ -28,7 +35,12 @@ def data_lines(view: View, rollout: AppRollout) -> Iterator[Progress]:
     elif work.job and work.stage is Stage.FAILED:
         yield line(state="Error", done=True, failed=True)
     elif work.job and work.stage is not Stage.BACKUP:
-        yield line(state="Replaced", done=True)
+        compared = work.detail if _is_upgrade(work) else ""
+        yield line(state="Replaced", detail=compared, done=True)
+
+
+def _is_upgrade(work: DataWork) -> bool:
+    return bool(work.job) and not work.job.startswith(ROLLBACK_RUN)
 
 
 def _backup_line(work: DataWork) -> Progress:
@@ -64,6 +76,11 @@ def with_way_back(view: View, rollout: AppRollout, now: datetime) -> AppRollout:
     if work is not None and work.backup.is_replaced:
         command = rollback_command(work.app, work.backup.of, work.backup.id)
         advice = f". To return to the replaced data, within {KEPT_FOR.days} days: {command}"
+    elif work is not None and _is_upgrade(work) and work.stage is Stage.PASSED:
+        advice = (
+            f". The data is upgraded: `{rollback_command(work.app, work.backup.of)}` returns to"
+            " the old files, and gives up all later writes"
+        )
     elif not (result.succeeded or rollout.is_rollback or rollout.is_of_settings):
         advice = _after_failure(view, rollout.app, now, has_own_backup=work is not None)
     return replace(rollout, result=replace(result, summary=result.summary + advice))

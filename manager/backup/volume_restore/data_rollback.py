@@ -6,10 +6,13 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.records.history import History
 from manager.apps.records.version_backups import backups_of, kept_backups
 from manager.backup.storage_names import storage_name
+from manager.backup.volume_restore import kept_files
 from manager.backup.volume_restore.cautions import cautions
+from manager.backup.volume_restore.kept_files import Returns
 from manager.backup.volume_restore.restore_plan import effect_on, plan_restore
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import volumes_of_app
@@ -17,6 +20,7 @@ from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
+from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.data_work import KeptSnapshot, VersionBackup
@@ -28,6 +32,7 @@ from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import may_be_same
 
 _NAMED = 10
+_STOPS = "all services of the app stop meanwhile, and its one-off tasks end"
 
 
 class DataRollback(Struct, frozen=True):
@@ -36,22 +41,77 @@ class DataRollback(Struct, frozen=True):
     backup: str
     volumes: tuple[RestoredVolume, ...]
     effects: tuple[str, ...]
+    switches: tuple[DataSwitch, ...] = ()
 
 
 def plan_data_rollback(
-    view: View, history: History, version: AppVersion, wanted: str, now: datetime
+    view: View,
+    history: History,
+    version: AppVersion,
+    wanted: str,
+    now: datetime,
+    mismatches: Sequence[Mismatch] = (),
 ) -> DataRollback:
-    """Plan the return to a version's data: to the backup `wanted`, or to the default one."""
-    app, backups = history.app, backups_of(view, history, version, now)
-    if (backup := next((b for b in backups if wanted in ("", b.id)), None)) is None:
+    """Plan the return to a version's data: to the backup `wanted`, or to the default one.
+
+    A database among `mismatches` gets its files from before an upgrade, unless the backup is
+    of another time.
+    """
+    backups = backups_of(view, history, version, now)
+    returns = kept_files.returns_to(view, history, version, mismatches)
+    own = {kept.backup for kept in returns.values() if kept.release == history.release(version)}
+    if own and (not wanted or wanted in own):
+        backups = [backup for backup in backups if backup.id in own]
+    backup = next((b for b in backups if wanted in ("", b.id)), None)
+    if backup is None and (wanted or not (returns or mismatches)):
+        kept_files.check_nodes(view, history.app)
         raise _no_backup(view, history, version, wanted, now)
+    saved = {snapshot.name for snapshot in backup.snapshots} if backup else set()
+    if backup is not None and backup.id not in own:
+        returns = {
+            switch: kept for switch, kept in returns.items() if switch.volume not in saved
+        }
+    if backup is not None and saved - {switch.volume for switch in returns}:
+        planned = _with_backup(view, version, backup, backups, returns, now)
+    else:
+        planned = DataRollback("", (), tuple(_without_backup(view, version, returns)))
+    replaced = {v.volume for v in planned.volumes} | {switch.volume for switch in returns}
+    for mismatch in mismatches:
+        if mismatch.files.source not in replaced:
+            raise kept_files.no_files(mismatch)
+    effects = tuple(f"{text[0].upper()}{text[1:]}." for text in planned.effects)
+    return replace(planned, effects=effects, switches=tuple(returns))
+
+
+def _without_backup(view: View, version: AppVersion, returns: Returns) -> Iterator[str]:
+    yield f"app {version.app} returns to version {version.number}"
+    yield from kept_files.effects_of(returns)
+    names = {
+        volume.name for volume in volumes_of_app(view, version.app) if not volume.is_excluded
+    }
+    for name in sorted(names - {switch.volume for switch in returns}):
+        yield f"volume {name} has no backup of that time: it stays as it is now"
+    yield from _unrestored(view, version, tuple(returns))
+    yield _STOPS
+
+
+def _with_backup(
+    view: View,
+    version: AppVersion,
+    backup: VersionBackup,
+    backups: Sequence[VersionBackup],
+    returns: Returns,
+    now: datetime,
+) -> DataRollback:
+    app, switched = version.app, {switch.volume for switch in returns}
     schedule = view.keyed(BackupSchedule, SCHEDULED)
     if schedule is None or storage_name(schedule.spec.destination) != backup.storage:
         raise FailedPrecondition(
             f"backup {backup.id} is not at the destination of the backup schedule: an admin"
             " must schedule backups to the earlier destination again"
         )
-    planned = plan_restore(view, app, RestoreRequest(), list(map(_saved, backup.snapshots)))
+    saved = [_saved(kept) for kept in backup.snapshots if kept.name not in switched]
+    planned = plan_restore(view, app, RestoreRequest(), saved, switched)
     volumes = planned.volumes
     effects = (
         (
@@ -59,17 +119,18 @@ def plan_data_rollback(
             f" {backup.before}"
         ),
         *(effect_on(view, volume, now) for volume in volumes),
+        *kept_files.effects_of(returns),
         *planned.omissions,
-        *_unrestored(view, version, volumes),
+        *_unrestored(view, version, (*volumes, *returns)),
         *cautions(view, volumes),
         *_doubts(backup, backups),
         *_other_writers(view, app, volumes),
-        "all services of the app stop meanwhile, and its one-off tasks end",
+        _STOPS,
         "the present data of a node that is down cannot be backed up, so there is no undo"
         if any(volume.lost_node for volume in volumes)
         else "the present data is backed up first, so that you can return to it",
     )
-    return DataRollback(backup.id, volumes, tuple(f"{t[0].upper()}{t[1:]}." for t in effects))
+    return DataRollback(backup.id, volumes, effects)
 
 
 def _saved(kept: KeptSnapshot) -> Saved:
@@ -109,7 +170,7 @@ def _no_backup(
 
 
 def _unrestored(
-    view: View, version: AppVersion, restored: Sequence[RestoredVolume]
+    view: View, version: AppVersion, restored: Sequence[RestoredVolume | DataSwitch]
 ) -> Iterator[str]:
     local, names = volumes_of_app(view, version.app), {volume.name for volume in restored}
     for name in sorted({volume.name for volume in local if volume.is_excluded} - names):

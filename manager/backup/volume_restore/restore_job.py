@@ -23,6 +23,7 @@ from manager.backup.volume_restore.replication import asks_for_copies, is_labell
 from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
 from manager.backup.volume_restore.rights import check_unprivileged
 from manager.backup.volume_restore.start_obstacles import missing_images
+from manager.backup.volume_restore.switch_job import Switches
 from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
@@ -71,6 +72,7 @@ class RestoreJob:
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
         is_of_rollback = restore.run.startswith(ROLLBACK_RUN)
         self._swap = AppSwap(tools, restore.app, restore.run) if is_of_rollback else None
+        self._switches = Switches(tools, restore.app, restore.run)
 
     async def run(self) -> None:
         error = ""
@@ -191,6 +193,7 @@ class RestoreJob:
     async def _replace(self, volumes: Sequence[RestoredVolume]) -> None:
         tools, holds = self._tools, RestoreHolds(self._tools, self._restore, volumes)
         await self._check_still_wanted(volumes)
+        await self._switches.check()
         async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
             staged = [await self._stage(stack, source, volume) for volume in volumes]
             await self._check_still_wanted(volumes)
@@ -201,6 +204,7 @@ class RestoreJob:
             await holds.acquire()
             await holds.wait_until_stopped()
             replaced = await self._save_present_data(volumes)
+            await self._switches.stage(stack)
             await self._check_still_wanted(volumes)
             if self._swap is not None:
                 holds.check()
@@ -213,6 +217,7 @@ class RestoreJob:
                 holds.check()
                 await ready.swap()
                 origins[volume] = await tools.node_volumes.origin(*_place(volume))
+            await self._switches.swap()
             new = [v for v in volumes if v in self._empty or is_labelled(self._view, v)]
             await self._wait_for_reports(
                 [v for v in new if not primary_of(self._view, v.volume)]
@@ -221,7 +226,9 @@ class RestoreJob:
                 replace(v, is_done=True) if v in volumes else v for v in self._restore.volumes
             )
             await self._write(
-                lambda: chain(holds.finishing(), self._recording(origins)),
+                lambda: chain(
+                    holds.finishing(), self._recording(origins), self._switches.recording()
+                ),
                 volumes=tuple(done),
                 has_begun_swapping=False,
             )

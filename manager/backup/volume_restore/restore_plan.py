@@ -1,7 +1,7 @@
 """Chooses the snapshots of a restore, and says what it would do. Pure."""
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
 
 from msgspec import Struct
@@ -51,10 +51,18 @@ def check_request(request: RestoreRequest) -> None:
 
 
 def plan_restore(
-    view: View, app: str, request: RestoreRequest, saved: Sequence[Saved]
+    view: View,
+    app: str,
+    request: RestoreRequest,
+    saved: Sequence[Saved],
+    skipped: Collection[str] = (),
 ) -> Restoration:
-    """Decide what a request restores, given all snapshots of the source app."""
-    source, targets = request.from_app or app, targets_of(view, app)
+    """Decide what a request restores, given all snapshots of the source app.
+
+    The volumes `skipped` get their data in another way.
+    """
+    source = request.from_app or app
+    targets = [target for target in targets_of(view, app) if target.volume not in skipped]
     chosen = _snapshots(source, request, saved)
     if not view.services_of_app(app) and not request.volumes:
         chosen = list(_of_last_volumes(chosen))

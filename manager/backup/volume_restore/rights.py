@@ -8,6 +8,7 @@ from manager.control.store_writer import WriteChecks
 from manager.view import View
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.model.access.privileges import refuse
+from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import PermissionDenied
 from shoal.model.spec.service import ServiceSpec
@@ -26,7 +27,10 @@ def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
 
 
 async def check_caller(
-    view: View, volumes: Sequence[RestoredVolume], nodes: NodeVolumes, checks: WriteChecks
+    view: View,
+    volumes: Sequence[RestoredVolume | DataSwitch],
+    nodes: NodeVolumes,
+    checks: WriteChecks,
 ) -> None:
     if caller_apps():
         await check_own(view, volumes, nodes)
@@ -35,7 +39,7 @@ async def check_caller(
 
 
 async def check_unprivileged(
-    view: View, volumes: Iterable[RestoredVolume], checks: WriteChecks
+    view: View, volumes: Iterable[RestoredVolume | DataSwitch], checks: WriteChecks
 ) -> None:
     for volume in volumes:
         for spec in list(specs_using(view, volume.volume)):
@@ -43,7 +47,9 @@ async def check_unprivileged(
             refuse(subject, await checks.privileges(spec))
 
 
-async def check_own(view: View, volumes: Iterable[RestoredVolume], nodes: NodeVolumes) -> None:
+async def check_own(
+    view: View, volumes: Iterable[RestoredVolume | DataSwitch], nodes: NodeVolumes
+) -> None:
     """Refuse volumes that belong to, or are mounted by, an app that the caller may not use."""
     for volume in volumes:
         apps = {app_of(spec.labels) for spec in specs_using(view, volume.volume)}

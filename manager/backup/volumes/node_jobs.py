@@ -3,9 +3,11 @@
 A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
 """
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
+
+from msgspec.structs import replace
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
@@ -24,6 +26,8 @@ from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
 from shoal.model.api import shoal_routes
 from shoal.model.api.route import Route
+from shoal.model.apps.data_upgrades import DataSwitch
+from shoal.model.apps.versions import short_name
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -34,11 +38,14 @@ from shoal.model.volume_jobs import (
     JobEvent,
     RestoreJob,
     RestoreTestJob,
+    Servers,
     Staged,
+    SwitchJob,
     Tested,
 )
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
+Show = Callable[[str], Awaitable[None]]
 _SWAP_SECONDS = 600.0
 
 
@@ -50,6 +57,7 @@ class StagedRestore:
         self._host = host
         self._id = staged.id
         self.warnings = staged.warnings
+        self.compared = staged.compared
 
     async def swap(self) -> None:
         """Replace the volume's files in one step; no running container may mount it.
@@ -146,6 +154,41 @@ class NodeJobs:
             client = agent_client(self._agents, node)
             yield StagedRestore(client, self._name(node), result.staged)
 
+    async def check_switch(self, app: str, switch: DataSwitch) -> None:
+        """Have the node check the files and fetch the images; the database may still run."""
+        job = replace(self._switch_job(app, switch), only_checks=True)
+        async with AsyncExitStack() as request:
+            await self._run(request, switch.node_id, shoal_routes.JOB_SWITCH, job)
+
+    @asynccontextmanager
+    async def stage_switch(
+        self, app: str, switch: DataSwitch, show: Show
+    ) -> AsyncIterator[StagedRestore]:
+        """Like `stage_restore`, for the major version that the app's rollout will run."""
+        node, job = switch.node_id, self._switch_job(app, switch)
+        async with AsyncExitStack() as request:
+            result = await self._run(request, node, shoal_routes.JOB_SWITCH, job, show)
+            if result.staged is None:
+                raise Unavailable(f"node {switch.hostname} reported no upgraded files")
+            yield StagedRestore(
+                agent_client(self._agents, node), switch.hostname, result.staged
+            )
+
+    def _switch_job(self, app: str, switch: DataSwitch) -> SwitchJob:
+        if switch.source:
+            return SwitchJob(switch=switch)
+        old, new = (jobs.server_of(switch) for jobs in (self, self.after_rollout(app)))
+        return SwitchJob(switch=switch, servers=Servers(old=old, new=new))
+
+    def server_of(self, switch: DataSwitch) -> DumpLoader:
+        if (service := self._view.service_named(switch.service)) is None:
+            raise NotFound(f"service {switch.service} was removed")
+        content, node = (
+            SnapshotContent(dumped_by=short_name(service.spec)),
+            self._node(switch.node_id),
+        )
+        return dump_loader(self._view, node, switch.volume, content, self._secrets())
+
     async def test_restore(
         self,
         node: NodeID,
@@ -194,18 +237,25 @@ class NodeJobs:
         stack: AsyncExitStack,
         node: NodeID,
         route: Route,
-        job: BackupJob | RestoreJob | RestoreTestJob,
+        job: BackupJob | RestoreJob | RestoreTestJob | SwitchJob,
+        show: Show | None = None,
     ) -> JobEvent:
         """Return a job's result; its request stays open until `stack` closes."""
         too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
         if route is shoal_routes.JOB_TEST:
             too_old = "a Shoal older than 0.4, which has no restore tests"
+        if route is shoal_routes.JOB_SWITCH:
+            too_old = "a Shoal older than 0.5, which cannot upgrade a database"
+        shown = ""
         events = job_events(self._agents, self._node(node), route, job, JobEvent, too_old)
         async for event in await stack.enter_async_context(aclosing(events)):
             if event.error:
                 raise FailedPrecondition(event.error)
             if event.backed_up or event.staged or event.tested:
                 return event
+            if show is not None and event.step != shown:
+                shown = event.step
+                await show(shown[:1].upper() + shown[1:])
         raise Unavailable(f"node {self._name(node)} ended the job without a result")
 
     def _secrets(self) -> DecryptedSecrets:

@@ -10,8 +10,9 @@ from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
-from shoal.model.api.shoal_routes import VOLUME_STATUS
+from shoal.model.api.shoal_routes import POSTGRES_VERSIONS, VOLUME_STATUS
 from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import NodeID
@@ -45,6 +46,13 @@ class NodeVolumes:
     async def use(self, node: NodeID, hostname: str, volume: str) -> VolumeUse:
         request = Request("GET", build_target(VOLUME_STATUS.path(), query={"name": volume}))
         return await self._ask(node, hostname, request, VolumeUse)
+
+    async def has_present_files(self, switch: DataSwitch) -> bool:
+        """Whether the volume still has the major version from before a switch."""
+        query = {"source": switch.volume, "directory": switch.present.directory}
+        request = Request("GET", build_target(POSTGRES_VERSIONS.path(), query=query))
+        found = await self._ask(switch.node_id, switch.hostname, request, dict[str, str])
+        return found.get(switch.present.directory) == switch.present.major
 
     async def create(
         self, node: NodeID, hostname: str, volume: str, labels: Mapping[str, str]

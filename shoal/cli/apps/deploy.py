@@ -36,6 +36,7 @@ from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.watch.rules import Rule, watch_rules
@@ -55,6 +56,7 @@ _SWITCHES = {
     "--force-recreate": "replace tasks even if nothing has changed",
     "--no-backup": "do not back up the app's volumes before an image changes",
     "--no-cache": "build without the cache",
+    "--upgrade-data": "stop the app, and convert PostgreSQL's data to its new major version",
     "--pull": "always pull the latest base images",
 }
 
@@ -151,6 +153,8 @@ def _conflict_of_flags(arguments: argparse.Namespace) -> str:
         return "--watch cannot be combined with --json"
     if arguments.watch and arguments.canary.holds:
         return "--watch cannot be combined with --canary or --preview"
+    if arguments.upgrade_data and (arguments.watch or arguments.canary.holds):
+        return "--upgrade-data cannot be combined with --watch, --canary or --preview"
     if arguments.review is None:
         return "--review-domain needs --review NAME" if arguments.review_domain else ""
     if arguments.watch or arguments.canary.holds:
@@ -211,6 +215,8 @@ async def deploy_folder(
 
 async def _prepared(project: Project, client: Client, options: DeployOptions) -> Project:
     await check_manager_replicates(client, project)
+    if options.upgrade_data:
+        await require_release(client, "0.5", "--upgrade-data")
     if feature := _release_feature(project, options):
         await require_canaries(client, project.name, feature)
     domains = parse_domain_flags(project, options.domain, options.services)

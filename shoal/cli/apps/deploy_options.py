@@ -16,6 +16,7 @@ class DeployOptions(Struct, frozen=True, kw_only=True):
     dry_run: bool
     watch: bool
     no_deps: bool
+    upgrade_data: bool
     skip_data_check: bool
     remove_orphans: bool
     force_recreate: bool

@@ -42,6 +42,7 @@ async def deploy_request(
         services=tuple(options.services),
         no_deps=options.no_deps,
         inactive_services=tuple(project.inactive_services),
+        upgrade_data=options.upgrade_data,
         skip_data_check=options.skip_data_check,
         remove_orphans=options.remove_orphans,
         force_recreate=options.force_recreate,

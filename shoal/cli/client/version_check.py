@@ -10,6 +10,7 @@ from shoal.model.api.apps import API_VERSION, ApiVersions
 from shoal.model.api.shoal_routes import API_VERSIONS
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.releases import series
 
 
 class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
@@ -29,6 +30,13 @@ async def check_version(client: Client) -> None:
             f" ({__version__}) needs {API_VERSION}: install Shoal {served.release} on this"
             " machine, with `pipx install --force .` in a checkout of it"
         )
+
+
+async def require_release(client: Client, since: str, flag: str) -> None:
+    """Raise if the manager is of a release that would ignore a flag."""
+    served = await client.get(API_VERSIONS.path(), ApiVersions)
+    if series(served.release) < series(f"{since}.0"):
+        raise FailedPrecondition(f"{flag} needs Shoal {since}: upgrade {client.url}")
 
 
 async def _why_not_served(client: Client) -> str:

@@ -67,6 +67,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         services: deploy only these and what they depend on; all if empty.
         no_deps: skip the dependencies of `services`.
         inactive_services: omitted from the document by profiles; they are not orphans.
+        upgrade_data: convert PostgreSQL's files for an image of a newer major version.
         skip_data_check: start a PostgreSQL image that would not open the existing files.
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
@@ -94,6 +95,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
     no_deps: bool = False
     inactive_services: tuple[str, ...] = ()
+    upgrade_data: bool = False
     skip_data_check: bool = False
     remove_orphans: bool = False
     force_recreate: bool = False

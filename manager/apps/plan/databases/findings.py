@@ -54,7 +54,11 @@ class Mismatch(Struct, frozen=True, kw_only=True):
 
 
 class Findings(Struct, frozen=True, kw_only=True):
-    """The certain mismatches of a plan, and the changes that only may be harmful."""
+    """The certain mismatches of a plan, and the changes that only may be harmful.
+
+    `suspected` are the mismatches behind some of the `risks`.
+    """
 
     mismatches: tuple[Mismatch, ...] = ()
+    suspected: tuple[Mismatch, ...] = ()
     risks: tuple[RiskyChange, ...] = ()

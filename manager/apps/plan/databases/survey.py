@@ -49,12 +49,15 @@ async def survey_databases(
     found = dict.fromkeys(await run_all(checks))
     return Findings(
         mismatches=tuple(finding for finding in found if isinstance(finding, Mismatch)),
+        suspected=tuple(survey.suspected),
         risks=tuple(finding for finding in found if isinstance(finding, RiskyChange)),
     )
 
 
 def _needs_check(view: View, target: Target, step: ServiceStep) -> bool:
     container, wanted = step.spec.task_template.container_spec, target.app.services
+    if step.action is Action.KEEP and target.deploy and target.deploy.upgrade_data:
+        return container is not None and may_be_postgres(container)
     if step.action in (Action.KEEP, Action.REMOVE) or container is None:
         return False
     if step.spec.name in wanted and wanted[step.spec.name].awaits_build:
@@ -83,6 +86,7 @@ class _Survey:
         self._steps = steps
         self._sealer = operations.sealer
         self._evidence = evidence
+        self.suspected: list[Mismatch] = []
 
     async def check(self, step: ServiceStep, site: Site) -> Mismatch | RiskyChange | None:
         # The node has the old image, so other programs cost no request to a registry.
@@ -140,6 +144,7 @@ class _Survey:
             and not comparison.has_moved
         ):
             return ""  # a script finds the files as it did before
+        self.suspected.append(mismatch)
         return wording.doubtful(mismatch, node.hostname, doubt)
 
     def _preparer(self, step: ServiceStep, mismatch: Mismatch) -> str:

@@ -1,0 +1,188 @@
+"""`shoal deploy --upgrade-data` with real PostgreSQL, and the way back."""
+
+import os
+import re
+import subprocess
+
+import pytest
+
+from tests.e2e.cluster import Cluster
+from tests.e2e.database_images import import_postgres
+from tests.e2e.small_disk import small_disk
+from tests.e2e.upgraded_database import HOME, UPGRADE, Shop
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
+
+BACK = ("rollback", "shop", "--with-data", "--yes")
+WRITE, WRITES = "INSERT INTO writes DEFAULT VALUES", "SELECT count(*) FROM writes"
+
+
+@pytest.fixture(scope="module")
+def node():
+    found = Cluster(f"pgu{os.getpid() % 100000}")
+    try:
+        found.up(1, 0)
+        for major in (17, 18):
+            import_postgres(found, "m1", f"postgres:{major}")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+@pytest.fixture
+def shop(node, tmp_path):
+    yield (found := Shop(node, tmp_path))
+    found.remove()
+    found.await_no_leftovers()
+
+
+def test_upgrade_to_new_mount_path_keeps_content_and_old_files(shop):
+    content = shop.create(17)
+    shop.declare(18)
+    assert "tables: 3, rows: 501, roles: 3, extensions: 2" in shop.shoal(*UPGRADE)
+    assert (shop.major, shop.content) == (18, content)
+    assert shop.as_user("SELECT count(*) FROM orders") == "500"
+    assert re.search(r"shop_data\.pg17 .*outdated", shop.shoal("volume", "ls", "--no-size"))
+
+    shop.sql(WRITE)
+    assert "--with-data" in shop.shoal("rollback", "shop", "--yes", status=1)
+    assert "are given up" in shop.shoal(*BACK)
+    assert (shop.major, shop.content, shop.sql(WRITES)) == (17, content, "0")
+    assert shop.volumes == ["shop_data", "shop_data.pg18"]
+
+
+@pytest.mark.release
+def test_each_of_two_upgrades_can_be_undone_and_redone(shop):
+    import_postgres(shop.cluster, "m1", "postgres:13")
+    shop.env["POSTGRES_INITDB_ARGS"] += " --auth-local=md5"
+    content = shop.create(13)
+    for major in (17, 18):
+        shop.declare(major)
+        shop.shoal(*UPGRADE)
+        shop.sql(WRITE)
+        shop.as_user(f"CREATE TABLE in_public_{major} ()")
+    assert "no data is upgraded" in shop.shoal(*UPGRADE)
+    assert shop.cluster.run("m1", "service", "rollback", "-d", "shop_db").returncode
+    assert "--with-data" in shop.shoal("volume", "use", "shop_data.pg13", status=1)
+    shop.cluster.docker("m1", "volume", "prune", "--force")
+    for version, major in ((1, 13), (3, 18), (2, 17)):
+        shop.shoal("rollback", "shop", str(version), "--with-data", "--yes")
+        assert (shop.major, shop.content, shop.sql(WRITES)) == (
+            major,
+            content,
+            str(version - 1),
+        )
+
+    shop.shoal("volume", "rm", "shop_data.pg13", "--yes")
+    refusal = shop.shoal("rollback", "shop", "1", "--with-data", "--yes", status=1)
+    assert "PostgreSQL 13" in refusal
+    assert shop.major == 17
+
+
+@pytest.mark.release
+def test_failed_upgrades_leave_old_version_running(shop):
+    import_postgres(shop.cluster, "m1", "postgres:13")
+    content = shop.create(13)
+
+    def fails(reason: str, **changes) -> None:
+        shop.declare(17, **changes)
+        output = shop.shoal(*UPGRADE, status=1)
+        assert reason in output, output
+        assert (shop.major, shop.volumes) == (13, ["shop_data"])
+        shop.await_no_leftovers()
+
+    for cause, reason, remedy in (
+        ("CREATE EXTENSION adminpack", "adminpack", "DROP EXTENSION adminpack"),
+        (
+            "ALTER SYSTEM SET vacuum_defer_cleanup_age = 1",
+            "vacuum_defer_cleanup_age",
+            "ALTER SYSTEM RESET vacuum_defer_cleanup_age",
+        ),
+        ("CREATE DATABASE shut ALLOW_CONNECTIONS false", "shut", "DROP DATABASE shut"),
+    ):
+        shop.sql(cause)
+        fails(reason)
+        shop.sql(remedy)
+    fails("boss before, other now", environment=shop.env | {"POSTGRES_USER": "other"})
+    fails("unhealthy", healthcheck={"test": "false"})
+    assert shop.content == content
+
+
+@pytest.mark.release
+def test_project_folder_with_other_files_and_changed_password_is_upgraded(shop):
+    shop.source = "./pgdata"
+    shop.env["PGDATA"] = f"{HOME}/data/main"
+    shop.create(17)
+    shop.sql("ALTER ROLE boss PASSWORD 'changed'")
+    shop.inside("sh", "-c", "echo kept >$PGDATA/../notes; echo too >$PGDATA/server.crt")
+    content = shop.content
+    del shop.env["PGDATA"]
+    shop.declare(18)
+    shop.shoal(*UPGRADE)
+    assert (shop.major, shop.content) == (18, content)
+    assert shop.inside("sh", "-c", f"cat {HOME}/notes $PGDATA/server.crt") == "kept\ntoo"
+
+
+@pytest.mark.release
+def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
+    content = shop.create(17)
+    without_network = "pg_isready -h 127.0.0.1 && ! test -e /sys/class/net/eth0"
+    shop.declare(18, healthcheck={"test": without_network, "interval": "1s"})
+    assert "shoal rollback shop 1 --with-data" in shop.shoal(*UPGRADE, status=1)
+    assert "postgres:18" in shop.cluster.docker("m1", "service", "ls")
+    shop.shoal(*BACK)
+    assert (shop.major, shop.content) == (17, content)
+
+
+@pytest.mark.release
+def test_rollback_takes_old_files_and_restores_other_volumes_from_backup(
+    shop, tmp_path_factory
+):
+    web = {"image": "postgres:17", "entrypoint": ["sleep", "9999"], "stop_signal": "SIGKILL"}
+    shop.others["web"] = web | {"volumes": ["uploads:/uploads"]}
+    content = shop.create(17)
+    shop.inside("touch", "/uploads/early", service="web")
+    place, host = tmp_path_factory.mktemp("backups"), shop.cluster.hosts["m1"]["docker_host"]
+    schedule = ("backup", "schedule", "@yearly", f"--to={place}", "--volumes")
+    env = os.environ | {"SHOAL_BACKUP_PASSPHRASE": "a passphrase for tests"}
+    subprocess.run([*shop.cluster.shoal, "-H", host, *schedule], env=env, check=True)
+    shop.shoal("app", "backup", "shop")
+    shop.declare(18)
+    shop.shoal(*UPGRADE)
+    shop.sql(WRITE)
+    shop.inside("touch", "/uploads/late", service="web")
+    shop.shoal("app", "backup", "shop")
+
+    def state() -> tuple:
+        files = shop.inside("ls", "/uploads", service="web").split()
+        return shop.major, shop.content, shop.sql(WRITES), files
+
+    output = shop.shoal(*BACK)
+    assert state() == (17, content, "0", ["early"]), output
+    shop.shoal(
+        *re.findall(r"shoal (rollback shop .*--backup [\w-]+)", output)[-1].split(), "--yes"
+    )
+    assert state() == (18, content, "1", ["early", "late"])
+    shop.shoal("backup", "schedule", "--no-volumes")
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("images")
+def test_upgrade_on_full_disk_leaves_old_version_running(tmp_path):
+    with small_disk(0, megabytes=1800) as hosts:
+        for major in (17, 18):
+            import_postgres(hosts, "m1", f"postgres:{major}")
+        shop = Shop(hosts, tmp_path)
+        content, running = shop.create(17), hosts.containers()
+        shop.declare(18)
+        hosts.leave_free(40 << 20)
+        assert "no room" in shop.shoal(*UPGRADE, status=1)
+        assert hosts.containers() == running
+
+        hosts.make_room()
+        with shop.folder.start(*UPGRADE) as client:
+            assert any("Loading the dump" in line for line in client.stdout)
+            hosts.leave_free(15 << 20)
+            assert re.search("not changed: .*(no room|No space)", client.stdout.read())
+        assert (shop.major, shop.content, shop.volumes) == (17, content, ["shop_data"])
+        shop.await_no_leftovers()
