@@ -10,6 +10,7 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.intents.kinds import DataSwap, Rollback
 from manager.apps.plan.databases.findings import Mismatch
+from manager.apps.plan.databases.survey import survey_databases
 from manager.apps.plan.databases.switches import kept_copies, requesting
 from manager.apps.plan.pipeline import Pipeline
 from manager.apps.records.history_store import existing_history
@@ -99,4 +100,5 @@ class DataRollbackHandlers:
             return ()
         pipeline = Pipeline(self._operations, backend.clock, backend.ask_agent)
         planned = await pipeline.plan(replace(intent, skip_data_check=True), is_dry_run=True)
-        return [found for found in planned.plan.mismatches if found.files.source in upgraded]
+        found = await survey_databases(*planned, self._operations, backend.ask_agent)
+        return [m for m in (*found.mismatches, *found.suspected) if m.files.source in upgraded]

@@ -179,10 +179,10 @@ def test_upgrade_on_full_disk_leaves_old_version_running(tmp_path):
         assert "no room" in shop.shoal(*UPGRADE, status=1)
         assert hosts.containers() == running
 
-        hosts.make_room()
-        with shop.folder.start(*UPGRADE) as client:
-            assert any("Loading the dump" in line for line in client.stdout)
-            hosts.leave_free(15 << 20)
-            assert re.search("not changed: .*(no room|No space)", client.stdout.read())
+        hosts.leave_free(200 << 20)
+        grows_in_load = "SELECT repeat('x', 1000) FROM writes, generate_series(1, 500000)"
+        shop.sql(f"CREATE MATERIALIZED VIEW big AS {grows_in_load}; {WRITE}")
+        output = shop.shoal(*UPGRADE, status=1)
+        assert re.search(r"(?s)Loading the dump.*not changed: .*(no room|No space)", output)
         assert (shop.major, shop.content, shop.volumes) == (17, content, ["shop_data"])
         shop.await_no_leftovers()

@@ -19,7 +19,6 @@ from manager.apps.plan.address_planning import (
     plan_addresses,
     with_stop_first,
 )
-from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
 from manager.apps.plan.steps import Action, ServiceStep
@@ -111,7 +110,6 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
             run prints them last. Unlike `risks`, they need no confirmation.
         placement_changes: the part of `version_changes` that the scheduler reads.
         held: the services whose canaries wait for `shoal promote`.
-        mismatches: the databases whose present files do not fit their new specs.
         work: what the rollout waits for before it writes a service.
     """
 
@@ -129,7 +127,6 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     risks: tuple[RiskyChange, ...] = ()
     held: frozenset[str] = frozenset()
     work: DataWork | None = None
-    mismatches: tuple[Mismatch, ...] = ()
 
     @property
     def notices_of_rollout(self) -> tuple[str, ...]:

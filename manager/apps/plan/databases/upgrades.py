@@ -61,7 +61,7 @@ def with_upgrades(
     bound = intent.swap.bound if intent.swap else ()
     moves = {risk for m in mismatches if m.service in bound for risk in _moves(plan, m)}
     risks = tuple(risk for risk in plan.risks if risk not in moves)
-    return replace(target, intent=intent), replace(plan, risks=risks, mismatches=mismatches)
+    return replace(target, intent=intent), replace(plan, risks=risks)
 
 
 def _upgrades(
