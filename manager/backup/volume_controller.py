@@ -113,7 +113,8 @@ class VolumeBackups:
             advancing(self._view, work.app, now) for work in self._view.all_keyed(DataWork)
         ]
         for record in unawaited(self._view):
-            self._cancel_all_but(set(self._jobs.running) - {record.id.partition("/")[2]})
+            if (key := record.id.partition("/")[2]) in self._jobs.running:
+                self._jobs.cancel(key)
             steps.append((Update(replace(record, order=None, started_at=None)),))
         if groups := [
             Group(changes, "backup before a rollout") for changes in steps if changes
