@@ -36,7 +36,7 @@ class Database(Shell):
                 "start_interval": "1s",
             },
             deploy={
-                "placement": {"constraints": [f"node.hostname=={node}"]},
+                "placement": {"constraints": [f"node.hostname=={node}"] if node else []},
             },
         )
 
@@ -120,9 +120,9 @@ def test_files_in_other_kinds_of_volumes_are_read(
     }
     override = {"volumes": {kind: settings[kind]}}
     (db.folder / "compose.override.yaml").write_text(json.dumps(override))
-    db.use(images.POSTGRES_17, f"{kind}:{DATA}", "m1")
+    db.use(images.POSTGRES_17, f"{kind}:{DATA}", node="")
     db.run("deploy")
-    db.use(images.POSTGRES, f"{kind}:{DATA}", "m1")
+    db.use(images.POSTGRES, f"{kind}:{DATA}", node="")
     assert "15 cannot open the files of PostgreSQL 17" in db.refused()
 
 
