@@ -13,11 +13,11 @@ from shoal.model.git.grant_needs import without_granted
 from shoal.model.git.grants import GitGrants, Grant, GrantKind
 from shoal.model.git.sources import TOKEN_PREFIX, GitSource
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+from shoal.model.volumes.local_volumes import may_be_same
 
 
 def mark_of(source: GitSource) -> tuple[str, str, datetime]:
-    """Return `GitGrants.given_for`. Managers of every version set the time with each change."""
+    """Return what grants are tied to. Every version sets `updated_at` with each change."""
     return source.url, source.branch, source.updated_at
 
 
@@ -75,12 +75,10 @@ def renewal_advice(view: View, app: str, repository: str) -> str:
     return f". If the stored login has expired, `{command}` replaces it"
 
 
-def reserved_volumes(view: View, spec: ServiceSpec) -> list[str]:
-    """Return the volumes that make a service privileged, since it has them from a grant."""
-    app = app_of(spec.labels)
+def reserved_volumes(view: View, app: str, mounted: Collection[str]) -> list[str]:
+    """Return the mounted volumes that count as privileges, since the app has them by grant."""
     if not ((record := view.keyed(GitGrants, app)) and view.keyed(GitSource, app)):
         return []
-    mounted = [mount.source for mount in volume_mounts(spec)]
     return sorted(name for name in record.volumes if any(may_be_same(name, m) for m in mounted))
 
 

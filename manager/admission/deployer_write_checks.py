@@ -135,11 +135,16 @@ class StoreLimits:
             await self._check_grants([(subject, spec)])
             refuse(subject, found)
 
-    async def shared_privileges(self, service_name: str) -> list[str]:
-        """Return the privileges that a service gains through shared namespaces."""
+    async def task_privileges(self, service_name: str, volumes: Sequence[str]) -> list[str]:
+        """Return what a task's container gains from granted volumes and shared namespaces."""
         service = self._view.service_named(service_name)
         spec = service.spec if service is not None else ServiceSpec(name=service_name)
-        return await self._shared_privileges(self._view, spec)
+        granted = self._granted_volumes(spec, volumes)
+        return granted or await self._shared_privileges(self._view, spec)
+
+    def _granted_volumes(self, spec: ServiceSpec, mounted: Sequence[str]) -> list[str]:
+        names = reserved_volumes(self._view, app_of(spec.labels), mounted)
+        return [f"the granted volume {name}" for name in names]
 
     async def _admit_admin(self, changes: Sequence[Change]) -> None:
         """Deny privileges to images and sidecars that deployers created."""
@@ -335,7 +340,7 @@ class StoreLimits:
     def _in_spec(self, spec: ServiceSpec) -> list[str]:
         ports = [port.published_port for port in (*endpoint_of(spec).ports, *host_ports(spec))]
         found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
-        found += (f"the granted volume {name}" for name in reserved_volumes(self._view, spec))
+        found += self._granted_volumes(spec, _volumes(spec))
         networks = (*spec.task_template.networks, *spec.networks)
         return found + self._hosts.cluster_host_networks({one.target for one in networks})
 

@@ -66,8 +66,11 @@ class GrantCheck:
 
     async def _is_needed(self, spec: ServiceSpec, need: Grant) -> bool:
         """The app's own volumes need no grant."""
-        special = {*reserved_volumes(self._view, spec), *volumes_with_options(spec)}
-        if need.kind != GrantKind.VOLUME or need.name in special:
+        if (
+            need.kind != GrantKind.VOLUME
+            or need.name in volumes_with_options(spec)
+            or reserved_volumes(self._view, self._app, [need.name])
+        ):
             return True
         mount = next(mount for mount in volume_mounts(spec) if mount.source == need.name)
         is_of_host = bool(self._hosts.known_host_volumes([need.name]))

@@ -57,15 +57,13 @@ def caller_logins(view: View, sealer: Sealer, app: str) -> Callable[[Reference],
 
 
 def _caller_login(view: View, sealer: Sealer, app: str, image: Reference) -> str:
-    caller, login = (
-        current_caller(),
-        stored_logins(sealer, grants_of(view, app)).get(image.name),
-    )
+    caller = current_caller()
+    login = stored_logins(sealer, grants_of(view, app)).get(image.name, "")
     if login and caller.is_limited and not held_grants(view, caller):
         specs = (service.spec for service in view.services_of_app(app))
         if all(used.name != image.name for spec in specs for used in images_of(spec)):
             return ""
-    return login or ""
+    return login
 
 
 def stored_logins(sealer: Sealer, record: GitGrants | None) -> dict[str, str]:

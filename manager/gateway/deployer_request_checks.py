@@ -173,7 +173,7 @@ class RequestLimits:
         subject = f"container {shown['Name'].lstrip('/')} has"
         refuse(subject, found or await self._hosts.host_volumes(volumes))
         if service := shown["Config"]["Labels"].get(SERVICE_NAME_LABEL):
-            refuse(subject, await self._store.shared_privileges(service))
+            refuse(subject, await self._store.task_privileges(service, volumes))
         endpoints = shown["NetworkSettings"]["Networks"] or {}
         networks = [
             (endpoint.get("NetworkID") if name not in BUILT_IN_NETWORKS else "") or name

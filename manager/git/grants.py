@@ -6,6 +6,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import asdict, replace
 
+from manager.access.ownership import services_of
 from manager.control.image_logins import stored_logins
 from manager.control.operations import Operations
 from manager.git.branches import queued
@@ -102,7 +103,14 @@ def following(view: View, app: str, source: GitSource | None) -> tuple[list[Chan
     elif record != stored:
         changes.append(Update(record))
     ended = held.grants if held else ()
-    return changes, (notice, *_still_used(view, app, ended, ())) if ended else ()
+    notices = [notice, *_still_used(view, app, ended, ())] if ended else []
+    if source is None:
+        notices += (
+            f"Deployers and tokens of {app} can now reach the volume {name} through the"
+            " containers that mount it."
+            for name in record.former_volumes
+        )
+    return changes, tuple(notices)
 
 
 def _kept(app: str, stored: GitGrants, request: GrantsChange) -> list[Grant]:
@@ -146,7 +154,11 @@ def _replaced_logins(view: View, app: str, added: Iterable[Grant]) -> Iterator[C
 
 
 def _with_grants(view: View, app: str, record: GitGrants, grants: Iterable[Grant]) -> GitGrants:
-    mounted = {m.source for s in view.services_of_app(app) for m in volume_mounts(s.spec)}
+    """Replace the grants. `docker cp` also reads the volumes of a stopped task."""
+    services = services_of(view, {app})
+    specs = [service.spec for service in services]
+    specs += (task.service_spec for s in services for task in view.tasks_of_service(s.id))
+    mounted = {mount.source for spec in specs for mount in volume_mounts(spec)}
     after = replace(record, grants=tuple(grants), former_volumes=())
     return replace(
         after, former_volumes=tuple(sorted((record.volumes - after.volumes) & mounted))

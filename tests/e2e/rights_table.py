@@ -26,7 +26,12 @@ from tests.e2e.limited_user import (
 KEPT_VOLUME = "kiosk_gone_data"  # of a removed app, kiosk_gone
 ENTRIES = {entry.route: entry for entry in (*HOST, *CLUSTER)}
 RESOLVING = (shoal_routes.DOMAIN_LIST,)  # they would ask a name server of this machine
-UNCONFIGURED = (shoal_routes.APP_BACKUP_LIST, git_routes.SOURCE_STATUS, git_routes.SOURCE_LOG)
+UNCONFIGURED = (
+    shoal_routes.APP_BACKUP_LIST,
+    git_routes.SOURCE_STATUS,
+    git_routes.SOURCE_LOG,
+    git_routes.GRANT_LIST,
+)
 """They answer with an error, since the app has neither a backup schedule nor a git source."""
 FINITE = {
     "follow": "0",

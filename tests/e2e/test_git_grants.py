@@ -61,6 +61,25 @@ def read(app: GitApp, service: str, script: str) -> list[str]:
     return app.shoal("exec", f"{app.name}/{service}", "--", "sh", "-c", script).split()
 
 
+def new_token(app: GitApp, directory: Path):
+    """Return a function that runs `shoal` with a token of the app, and returns its errors."""
+    token = max(app.shoal("token", "create", f"--app={app.name}").split(), key=len)
+
+    def as_token(*words: str, status: int = 0) -> str:
+        done = subprocess.run(
+            [sys.executable, "-m", "shoal.cli", *words],
+            cwd=directory,
+            env={"SHOAL_TOKEN": token, "HOME": str(directory)},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == status, done.stderr
+        return done.stderr
+
+    return as_token
+
+
 def test_advised_command_lets_pushes_use_a_host_path_device_and_volume(site, tmp_path: Path):
     home = GitApp(*site, "home")
     (tmp_path / "note").write_text("host\n")
@@ -129,20 +148,8 @@ def test_builds_with_grants_take_nothing_from_a_token_of_the_app(site, tmp_path:
     lab.repository.push(files)
     add(lab)
     lab.shoal("git", "grant", "lab", f"--host-path={tmp_path}:ro")
-    token = max(lab.shoal("token", "create", "--app=lab").split(), key=len)
+    as_token = new_token(lab, tmp_path)
     write_files(tmp_path, compose(tool={"build": "."}) | {"Dockerfile": cached.format("token")})
-
-    def as_token(*words: str, status: int = 0) -> str:
-        done = subprocess.run(
-            [sys.executable, "-m", "shoal.cli", *words],
-            cwd=tmp_path,
-            env={"SHOAL_TOKEN": token, "HOME": str(tmp_path)},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert done.returncode == status, done.stderr
-        return done.stderr
 
     as_token("deploy", "--name=lab", "--yes")
     as_token("env", "set", "--app=lab", "FLAGS=theirs")
@@ -178,3 +185,16 @@ def test_link_in_a_granted_directory_or_volume_opens_no_other_path(site, tmp_pat
     for mount, why in ((f"{tmp_path}/granted/link:/x", "git grant"), (subpath, "link")):
         result = app.push(compose(named, web=web | {"volumes": [*web["volumes"], mount]}))
         assert (result["State"], why in result["Message"]) == ("failed", True), result
+
+
+@pytest.mark.release
+def test_token_enters_no_container_with_a_granted_volume(site, tmp_path: Path):
+    app, plain = GitApp(*site, "films"), {"image": "busybox"}
+    web = plain | {"volumes": ["data:/data"]}
+    app.repository.push(compose({"data": {"name": "archive"}}, web=web, plain=plain))
+    app.shoal(*advice(add(app, status=1), "grant"))
+    app.sync()
+    as_token = new_token(app, tmp_path)
+    as_token("exec", "films/plain", "true")
+    for words in (("exec", "films/web", "true"), ("cp", "films/web:/data", "copy")):
+        assert "the granted volume archive" in as_token(*words, status=1)

@@ -15,7 +15,8 @@ from manager.agents.job_streams import job_events
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
-from manager.control.image_logins import login_of
+from manager.control.credentials import RegistryLogins
+from manager.control.image_logins import source_login
 from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.encryption import Sealer
@@ -259,9 +260,9 @@ class NodeJobs:
         raise Unavailable(f"node {self._name(node)} ended the job without a result")
 
     def _secrets(self) -> DecryptedSecrets:
-        with_login = (service for service in self._view.services() if service.registry_auth)
-        logins = {s.id: login_of(self._view, self._sealer, s) for s in with_login}
-        return DecryptedSecrets(logins, partial(secret_bytes, self._sealer))
+        view, sealer = self._view, self._sealer
+        logins, of_source = RegistryLogins(view, sealer), partial(source_login, view, sealer)
+        return DecryptedSecrets(logins, partial(secret_bytes, sealer), of_source)
 
     def _node(self, node: NodeID) -> Node:
         if (found := self._view.node(node)) is None:

@@ -140,7 +140,7 @@ def _print_status(status: GrantsStatus) -> None:
     if status.lapsed:
         lines.append("Some have lapsed with a change of the source. To give them again:")
         if grants := [grant for grant in status.lapsed if grant.kind != GrantKind.LOGIN]:
-            lines.append(f"{grant_command(status.app, grants)}")
+            lines.append(grant_command(status.app, grants))
         logins = (grant.name for grant in status.lapsed if grant not in grants)
         lines += (f"shoal git login {status.app} {name} --username USER" for name in logins)
     for line in (*lines, *status.notices):

@@ -44,7 +44,8 @@ class Grant(FullJSON, frozen=True, kw_only=True):
         return f"the {self.kind.replace('-', ' ')} {self.argument}"
 
     def covers(self, other: "Grant") -> bool:
-        return self.key == other.key and set(other.mode) - {"o"} <= set(self.mode)
+        rights = "r" if other.mode == READ_ONLY else other.mode
+        return self.key == other.key and set(rights) <= set(self.mode)
 
 
 class GitGrants(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager import pauses
+from manager.backup.volumes.dump_services import dump_loader
+from manager.backup.volumes.node_jobs import NodeJobs
 from manager.control.image_logins import login_of
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as
@@ -21,6 +23,7 @@ from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitSource
 from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volumes.snapshot_content import SnapshotContent
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
@@ -375,3 +378,36 @@ async def test_grant_that_amounts_to_root_says_so(app: Source):
         True,
         True,
     ]
+
+
+@with_source
+async def test_container_that_loads_a_dump_is_pulled_with_the_source_s_login(app: Source):
+    await app.grant("login r.test/db", Username="ada", Password="x")
+    assert await app.push(compose(MEDIA[0], "volumes: {m: {}}", "r.test/db")) == ""
+    view = app.git.memory
+    secrets = NodeJobs(view, app.git.manager.agents, app.operations.sealer)._secrets()
+    node = view.node(app.operations.me)
+    loader = dump_loader(view, node, "shop_m", SnapshotContent(), secrets)
+    assert decode_auth(loader.task.registry_auth).username == "ada"
+
+
+@with_source
+async def test_stopped_container_with_a_revoked_volume_stays_privileged(app: Source):
+    await app.grant("volume media")
+    assert await app.push(compose(*MEDIA)) == ""
+    assert await app.push(compose("")) == ""
+    await app.grant(RevokeAll=True)
+    assert await app.operations.checks.task_privileges("shop_web", ["media"])
+    assert await app.push(compose("", image="v2")) == ""
+    with acting_as(TOKEN):
+        assert (await app.deploy(compose("", image="v3"))).succeeded
+        with pytest.raises(PermissionDenied):
+            await app.rollback(2)
+
+
+@with_source
+async def test_removal_of_the_source_says_that_deployers_get_its_volumes(app: Source):
+    await app.grant("volume media")
+    assert await app.push(compose(*MEDIA)) == ""
+    (answer,) = await app.git.send("DELETE", "shop/git")
+    assert b"Deployers and tokens of shop can now reach the volume media" in answer
