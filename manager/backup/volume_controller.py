@@ -92,7 +92,7 @@ class VolumeBackups:
         tests = self._due_tests(covered, restores, now)
         goes_on = self._tested is not None and any(_is_same(self._tested, v) for v in tests)
         switches = {record.job: record.app for record in due_switches(view)}
-        keys: set[str] = {*(v.key for v in able), *(r.run for r in restores), *switches}
+        keys = {*(v.key for v in able), *(r.run for r in restores), *switches}
         self._cancel_all_but(keys | {_TEST} if goes_on else keys)
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
