@@ -88,6 +88,7 @@ SHARED_MODULES = (
     "shoal.model.ingress.probes",
     "shoal.model.ingress.routes",
     "shoal.model.ingress.traefik_source",
+    "shoal.model.git.grants",
     "shoal.model.objects",
     "shoal.model.formats.registry_auth",
     "shoal.model.formats.wording",
