@@ -59,9 +59,8 @@ class TagLookups:
         key = name.name, auth
         listed = self._lists.get(key)
         if fresh or listed is None or not listed.tags.issuperset(tags):
-            direct = replace(
-                self._settings, mirrors=()
-            )  # a mirror may list only what it caches
+            # A mirror may list only the tags that it has cached.
+            direct = replace(self._settings, mirrors=())
             async with self._open(name, auth, direct, LIST_SECONDS) as repository:
                 listed = self._remember(key, await repository.tags())
         found = {}

@@ -46,13 +46,11 @@ class NodeQueries:
         self._seconds = seconds
         self._connections = asyncio.Semaphore(_AT_ONCE)
 
-    async def get(
-        self, node: NodeID, target: str, headers: Mapping[str, str] | None = None
-    ) -> tuple[int, bytes]:
+    async def get(self, node: NodeID, target: str) -> tuple[int, bytes]:
         """Return the status and the body; raise `ClusterError` without a response."""
         try:
             async with self._connections, awake_timeout(self._seconds):
-                return await self._ask(node, target, headers or {})
+                return await self._ask(node, target, {})
         except TimeoutError as error:
             raise no_response(self._seconds) from error
 
@@ -61,7 +59,7 @@ class NodeQueries:
     ) -> T:
         """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
         async with self._connections:
-            request = self._ask(node, target, {})
+            request = self._ask(node, target, headers or {})
             return await read_answer(
                 request, kind, self._seconds, lambda status, _: Unavailable(f"status {status}")
             )

@@ -106,8 +106,8 @@ class _MovedTags:
         running = list(filter(None, map(view.service_named, app.services)))
         sealer = self._operations.sealer
         logins = (  # in the order of a deploy
-            source_login(view, sealer, running[0].spec),
             *credentials_of(app, self._logins).values(),
+            source_login(view, sealer, running[0].spec),
             *(login_of(view, sealer, service) for service in running),
         )
         login = next(filter(None, logins), "")

@@ -8,12 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from manager import pauses
+from manager.apps.commands.image_update import update_intent
 from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.control.image_logins import login_of
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.image_names import NameChanges
+from shoal.model.api.apps import UpdateRequest
 from shoal.model.api.host_paths import PathKind
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.defaults import image_of
@@ -338,6 +340,10 @@ async def test_user_s_login_wins_until_a_pushed_image_or_a_new_stored_login(app:
     assert users() == ["admin", "admin"]
     assert await app.push(compose("", image="r.test/a:2")) == ""
     assert users() == ["source", "source"]
+    for sent, user in (({}, "source"), (own, "admin")):
+        request = UpdateRequest(credentials=sent)
+        await update_intent(app.operations, app.cluster.answer, "shop", request)
+        assert users()[0] == user
     await app.deploy(compose("", image="r.test/a:3"), credentials=own)
     await app.grant("login r.test/a", Username="renewed", Password="x")
     assert users()[1] == "renewed"
