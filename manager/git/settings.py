@@ -4,6 +4,7 @@ import posixpath
 import re
 from collections.abc import Callable, Iterable
 from datetime import datetime
+from itertools import islice, product
 
 from msgspec.structs import replace
 
@@ -20,6 +21,8 @@ MAX_ITEMS = 20
 _APP = re.compile(r"[a-z0-9][a-z0-9_-]{0,49}")
 _PROFILE = re.compile(r"\*|[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _NO_BRANCH = re.compile(r"[ ~^:?*\[\\]|\.\.|@\{|//|^[-/.]|/\.|[/.]$|\.lock(/|$)|^(@|HEAD)$")
+_PATTERN = re.compile(r"(?:\[[^]]+\]|\{[^{}]*\}|[^, ])+")
+_BRACES = re.compile(r"\{([^{},]*,[^{}]*)\}")
 NO_DOMAIN = "none"
 
 
@@ -122,16 +125,14 @@ def _check_domain(flag: str) -> None:
 
 
 def _patterns(given: Iterable[str]) -> list[str]:
-    """Split lists of patterns. `[,]` matches a comma in a branch's name."""
+    """Split lists of patterns, and expand `{a,b}`. `[,]` matches a comma in a branch's name."""
+    texts = (_text(item.strip(), "--review") for item in given)
     patterns: list[str] = []
-    for text in (_text(item.strip(), "--review") for item in given):
-        if re.search(r"\{.*,.*\}", text):
-            raise InvalidArgument(
-                f"--review: the braces in {text!r} are not expanded: list each pattern, as in"
-                " 'feature/*,fix/*'"
-            )
-        patterns += re.findall(r"(?:\[[^]]+\]|[^, ])+", text)
-    return [pattern.removeprefix("refs/heads/") for pattern in patterns]
+    for word in (word for text in texts for word in _PATTERN.findall(text)):
+        parts = enumerate(_BRACES.split(word.removeprefix("refs/heads/")))
+        choices = (re.split(", *", part) if index % 2 else [part] for index, part in parts)
+        patterns += map("".join, islice(product(*choices), MAX_ITEMS + 1))
+    return patterns
 
 
 def _check_pattern(pattern: str) -> None:

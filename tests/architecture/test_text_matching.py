@@ -33,6 +33,7 @@ ADAPTERS = {
     "manager/store/etcd.py": "etcd",
     "shoal/cli/build/progress.py:_state": "BuildKit",
     "shoal/cli/git_job/fetch.py": "git",
+    "shoal/cli/git_job/server.py:git": "git",
     "shoal/cli/git_job/server.py:server_failure": "git",
     "shoal/cli/client/tls.py:connection_failure": "OpenSSL",
     "shoal/common/outbound/http_client.py:failure_reason": "OpenSSL",

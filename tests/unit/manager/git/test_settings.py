@@ -40,7 +40,7 @@ REFUSED: list[dict[str, Any]] = [
     *({"Refresh": schedule} for schedule in ("often", "*/30 * * * *", "0,5 3 * * 0")),
     {"Review": ["feature/*"]},
     {"Review": ["feature/"], "ReviewDomain": "review.test"},
-    {"Review": ["{feature,fix}/*"], "ReviewDomain": "review.test"},
+    {"Review": ["{a,b}" * 50], "ReviewDomain": "review.test"},
     {"HostKey": f"@revoked git.test {host_key('first')}"},
     {"ReviewLimit": 0},
 ]
@@ -143,7 +143,7 @@ def test_log_keeps_its_end() -> None:
 @with_git
 async def test_lists_of_patterns_are_split_and_off_ends_a_refresh(cluster: GitCluster) -> None:
     await cluster.add(Refresh="@daily", ReviewDomain="review.test")
-    status = await cluster.add(Review=["a/*,b/*, refs/heads/c", "d[,]e f,"], Refresh=" OFF")
+    status = await cluster.add(Review=["{a,b}/*, refs/heads/c", "d[,]e f,"], Refresh=" OFF")
     assert (status.review, status.refresh) == (("a/*", "b/*", "c", "d[,]e", "f"), "")
 
 
