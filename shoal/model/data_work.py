@@ -55,7 +55,8 @@ class VersionBackup(Struct, frozen=True, kw_only=True):
 
     Attributes:
         release: that of version `of`, as in `History.release`.
-        images: a checksum of the images of version `before`, which a retry has too.
+        own_images: a checksum of its images, which a variable can change within a release.
+        images: the same for version `before`. A retry has it too.
         failed: a version that had failed on this data, and may have changed it; or 0.
         storage: names the destination that has the snapshots.
         is_replaced: that rollout was a rollback that replaced this data.
@@ -64,6 +65,7 @@ class VersionBackup(Struct, frozen=True, kw_only=True):
     of: int
     before: int
     release: Mapping[str, int]
+    own_images: int = 0
     images: int = 0
     failed: int = 0
     storage: str = ""

@@ -38,7 +38,7 @@ from manager.apps.records.git_deploys import check_wanted
 from manager.apps.records.history_store import existing_history, history_changes, read_history
 from manager.apps.records.manual_edits import recording_edits
 from manager.apps.records.outcomes import marking_silent
-from manager.apps.records.rollback_choice import rollback_version
+from manager.apps.records.rollback_choice import awaiting_data, rollback_version
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
 from manager.apps.records.source_history import app_files
@@ -70,7 +70,13 @@ from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.apps import DeployRequest, Plan, Progress, RollbackRequest
+from shoal.model.api.apps import (
+    DataRollbackRequest,
+    DeployRequest,
+    Plan,
+    Progress,
+    RollbackRequest,
+)
 from shoal.model.apps.ledger import FAILED
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
@@ -191,6 +197,8 @@ class Deployer:
         """Return the intent of a rollback."""
         await self._operations.barrier.wait()
         history = existing_history(self._memory, app)
+        if isinstance(request, DataRollbackRequest):
+            request = replace(request, version=request.version or awaiting_data(history))
         intent = rollback_intent(
             self._memory, rollback_version(history, request.version), request
         )

@@ -11,6 +11,7 @@ from manager.apps.specs.spec_entries import with_current_payloads
 from manager.view import View
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.versions import short_name
+from shoal.model.data_work import BackupRule
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.local_volumes import volume_warnings
 
@@ -50,7 +51,11 @@ def edit_intent(view: View, before: Converted, after: Converted) -> Edit:
     staying = {spec.name for spec in after.stored.values()}
     removed = tuple(spec.name for spec in before.stored.values() if spec.name not in staying)
     notices = (*changed.notices, *_new_volume_warnings(view, services))
-    return Edit(app=replace(changed, services=services, notices=notices), removed=removed)
+    return Edit(
+        app=replace(changed, services=services, notices=notices),
+        removed=removed,
+        backup=BackupRule.TRY,
+    )
 
 
 def _new_volume_warnings(view: View, services: Mapping[str, AppService]) -> Iterator[str]:

@@ -165,6 +165,7 @@ class ChangeValues(_Request, frozen=True, kw_only=True):
     change: StoreChange
     command: str
     retried: frozenset[SettingKey] | None = None
+    backup: BackupRule = BackupRule.TRY
 
 
 class ChangeDomains(_Request, frozen=True, kw_only=True):
@@ -172,6 +173,7 @@ class ChangeDomains(_Request, frozen=True, kw_only=True):
 
     change: StoreChange
     removed: frozenset[str] = frozenset()
+    backup: BackupRule = BackupRule.TRY  # it may take over a change of an image's variable
 
 
 class Scale(_Request, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.intents.kinds import Deploy, UpdateImages
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.records.history import History
@@ -10,10 +11,11 @@ from manager.apps.records.version_backups import present_data
 from manager.apps.render.target import Target
 from manager.control.store_writer import WriteChecks
 from manager.view import View, adopted_volumes, is_review_app
+from shoal.model.apps.versions import short_name
 from shoal.model.backup import SCHEDULED
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Update
-from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
+from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage, rollback_command
 from shoal.model.defaults import image_of
 from shoal.model.errors import FailedPrecondition
 from shoal.model.spec.service import ServiceSpec
@@ -50,13 +52,30 @@ async def with_data_work(
         backup=present_data(view, history, plan.version),
     )
     if swap is not None:
+        _check_restored_images(target)
         await checks.admit([Update(service) for service in view.services_of_app(app)])
         work = replace(work, job=swap.job, bound=swap.bound, retry=swap.retry)
     if rule is not BackupRule.NONE:
         limit = f", for up to {DEPLOY_WAIT.seconds} s" if rule is BackupRule.TRY else ""
-        detail = f"the volumes of {app} are backed up first{limit}; --no-backup skips that"
+        has_flag = isinstance(target.intent, Deploy | UpdateImages)
+        skip = "; --no-backup skips that" if has_flag else ""
+        detail = f"the volumes of {app} are backed up first{limit}{skip}"
         plan = replace(plan, details=(*plan.details, detail))
     return replace(plan, work=work)
+
+
+def _check_restored_images(target: Target) -> None:
+    """A rollback keeps the stored variables, and these may name another release's image."""
+    for name in sorted(target.new_images) if target.restores else ():
+        own, other = target.intent.app.services[name].spec, target.app.services[name].spec
+        if _content(own) != _content(other):
+            old, new = (image_of(spec).partition("@")[0] for spec in (own, other))
+            raise FailedPrecondition(
+                f"a rollback keeps the stored variables, so service {short_name(own)} would run"
+                f" {new} in place of {old} on the restored data. Run `shoal app stop"
+                f" {target.app.name}`, set the earlier value with `shoal env set`, and run"
+                f" `{rollback_command(target.app.name, target.restores)}`"
+            )
 
 
 def _needs_backup(view: View, target: Target, plan: DeployPlan) -> bool:

@@ -22,6 +22,18 @@ def rollback_version(history: History, number: int) -> AppVersion:
     raise NotFound(f"app {history.app} has no {missing}; its versions are: {kept}")
 
 
+def awaiting_data(history: History) -> int:
+    """Return the version of the last rollback if that has failed or kept the data; else 0.
+
+    `--with-data` completes such a rollback. The usual default would be the release it leaves.
+    """
+    last = history.last_release_change()
+    entries = (entry for journal in history.journals.values() for entry in journal)
+    has_data = any(entry.has_new_data and entry.app_version == last.number for entry in entries)
+    is_complete = has_data and last.state is VersionState.DEPLOYED
+    return last.restores if history.numbered(last.restores) and not is_complete else 0
+
+
 def _default(history: History) -> AppVersion | None:
     last = history.versions[-1]
     if last.restores and last.state is VersionState.UNFINISHED:

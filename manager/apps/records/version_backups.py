@@ -40,16 +40,21 @@ def present_data(view: View, history: History, coming: AppVersion) -> VersionBac
     return VersionBackup(
         of=version.number,
         before=coming.number,
-        images=crc32(" ".join(sorted(map(image_of, coming.services.values()))).encode()),
+        own_images=_images(version),
+        images=_images(coming),
         release=history.release(version),
         failed=failed,
     )
 
 
+def _images(version: AppVersion) -> int:
+    return crc32(" ".join(sorted(map(image_of, version.services.values()))).encode())
+
+
 def backups_of(
     view: View, history: History, version: AppVersion, now: datetime
 ) -> list[VersionBackup]:
-    """Return the backups of a version's release, with the default for a rollback first.
+    """Return the backups of a version's release and images, with a rollback's default first.
 
     That is the newest one, or that of the first attempt if an update was retried soon. Data
     that a rollback has replaced under this very release is the last choice.
@@ -60,7 +65,8 @@ def backups_of(
         rollback = history.numbered(backup.before) if backup.is_replaced else None
         return rollback is not None and history.release(rollback) == release
 
-    if not (own := sorted((b for b in kept if b.release == release), key=was_rejected)):
+    fitting = (b for b in kept if (b.release, b.own_images) == (release, _images(version)))
+    if not (own := sorted(fitting, key=was_rejected)):
         return []
     default = newest = own[0]
     for earlier in kept[kept.index(newest) :]:

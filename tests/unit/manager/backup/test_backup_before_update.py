@@ -1,10 +1,13 @@
 """The backup that a rollout takes before it changes an image."""
 
 import asyncio
+import re
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
+from manager.apps.commands.editor import Editor
 from manager.apps.rollout.service_stops import stopping
 from manager.apps.status.history import history
 from manager.backup.storage.repository_retention import expired
@@ -154,3 +157,12 @@ def test_update_does_not_wait_for_ever_for_database(database):
         assert len(shop.backups[0].snapshots) == 2
 
     run()
+
+
+@with_shop
+async def test_edit_of_compose_file_takes_backup(shop):
+    editor = Editor(shop.memory, shop.memory.services_of_app("shop"), "shop", None)
+    source = editor.source()
+    text = re.sub(r"image: web:1\S*", "image: web:2", source.text)
+    await shop.cluster.roll_out(editor.edit(replace(source, text=text)).intent, 0)
+    assert (contents(shop, shop.backups[0]), shop.data) == (["rows", "photos"], "migrated")

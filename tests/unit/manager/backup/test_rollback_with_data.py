@@ -1,28 +1,36 @@
 """`shoal rollback --with-data` starts neither release on the data of the other."""
 
 import asyncio
+import json
 
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.coming_specs import coming_view
 from manager.control.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete, Update
 from shoal.model.data_work import BackupRule, DataWork, Stage
 from shoal.model.defaults import image_of
-from shoal.model.errors import Conflict, NotFound, PermissionDenied
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.shoal_labels import JOB_SCHEDULE
 from shoal.model.volume_backups import AppRestore
+from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import after, project
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import web as routed
 from tests.unit.manager.apps.test_rollout_rights import (
     DEPLOYER,
     account,
     caller,
     change_account,
 )
+from tests.unit.manager.apps.test_scheduled_updates import WEB, run_schedule
 from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
+from tests.unit.manager.apps.test_updates import contents
 from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.migrating_app import release, with_shop
 
@@ -350,3 +358,74 @@ async def test_app_stays_stopped_if_earlier_spec_is_refused_after_swap(shop):
         True,
         set(),
     )
+
+
+@pytest.mark.parametrize("first", ["unreadable", "broken swap", "plain", "failed plain"])
+def test_default_version_is_that_of_rollback_which_lacks_its_data(first):
+    @with_shop
+    async def run(shop):
+        await shop.update()
+        if first == "unreadable":
+            shop.apps.disks.failing.add("shop_files")
+            await shop.roll_back()
+            shop.apps.disks.failing.clear()
+        elif first == "broken swap":
+            await break_swap(shop)
+        else:
+            shop.broken = "1" if first == "failed plain" else ""
+            await shop.cluster.rollback()
+            shop.broken = ""
+        assert (await shop.roll_back()).succeeded
+        assert shop.state == OLD
+
+    run()
+
+
+@pytest.mark.parametrize("is_deployed", [False, True])
+def test_tag_from_stored_variable_never_starts_on_data_of_another_tag(is_deployed):
+    @with_shop
+    async def run(shop):
+        app, text = SettingsApp(shop.cluster), json.dumps(release("web:${TAG}"))
+        await app.set(TAG="1", no_deploy=True)
+        await app.deploy(text)
+        first = max(shop.cluster.versions())
+        for tag in "23":
+            await app.set(TAG=tag, no_deploy=is_deployed)
+            assert not is_deployed or (await app.deploy(text)).succeeded
+        with pytest.raises(FailedPrecondition, match="web:3 in place of web:1"):
+            await shop.roll_back(version=first)
+        for service in shop.memory.services_of_app("shop"):
+            await shop.apps.manager.write(*stopping(shop.memory, service, shop.apps.now()))
+        await app.set(TAG="1")
+        assert ("1", "migrated") not in shop.starts
+        assert (await shop.roll_back(version=first)).succeeded
+        assert (shop.state, shop.starts) == (OLD, {("1", "rows")})
+
+    run()
+
+
+@with_shop
+async def test_schedule_takes_backup_and_skips_digest_that_was_rolled_back(shop):
+    await shop.update("web:1", api={**WEB, "image": "api"})
+    shop.cluster.moved = {"api": "new"}
+    await run_schedule(shop.cluster, 120)
+    assert contents(shop.cluster, "api") == ["new"]
+    shop.apps.write(shop_db="migrated")
+    assert (await shop.roll_back()).succeeded
+    await run_schedule(shop.cluster, 120)
+    assert (contents(shop.cluster, "api"), shop.data) == (["api"], "rows")
+
+
+@with_shop
+async def test_rollback_ends_held_canary_that_has_migrated(shop):
+    await turn_on_ingress(shop.apps.manager)
+    async with asyncio.TaskGroup() as group:
+        (canaries := CanaryCluster(shop.cluster, group)).elect()
+        await shop.update("web:1", api=routed("api:1"))
+        held = CanaryOptions(share=10)
+        await shop.cluster.deploy(release("web:1", api=routed("api:2")), canary=held)
+        assert shop.data == "migrated"
+        assert (await shop.roll_back()).succeeded
+        assert (shop.state, shop.starts) == (OLD, {("1", "rows")})
+        assert canaries.names() == {"db", "files", "web", "api"}
+        canaries.resign()
