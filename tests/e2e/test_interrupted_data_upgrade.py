@@ -2,6 +2,8 @@
 
 import os
 import re
+import signal
+from contextlib import suppress
 
 import pytest
 
@@ -57,11 +59,18 @@ def await_work(cluster: Cluster, pattern: str) -> None:
         lambda: cluster.etcdctl(cluster.etcd_directory("m1"), *read),
         lambda text: re.search(pattern, text),
         seconds=400,
-        pause=0.1,
+        pause=0.01,
     )
 
 
-def restart(cluster: Cluster, host: str) -> None:
+def crash_at(cluster: Cluster, host: str, step: str, also=lambda: None) -> None:
+    """Freeze the host's daemons first: a swap is over before a command has killed them."""
+    daemons = cluster.daemons(host)
+    await_work(cluster, step)
+    for pid in daemons:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGSTOP)
+    also()
     cluster.sandbox("kill", host)
     cluster.sandbox("start", host)
 
@@ -82,38 +91,42 @@ def assert_no_write_is_lost(shop: Shop) -> None:
     assert set(acknowledged) <= set(shop.sql("TABLE writes").split())
 
 
-def test_upgrade_ends_although_client_and_each_steps_leader_are_killed(shop):
+@pytest.mark.parametrize(
+    "step", ['"stopped"', "Dumping", "Loading", "Comparing", 'swapping":true', "same in both"]
+)
+def test_upgrade_ends_although_client_and_leader_are_killed(shop, step):
     content, cluster = shop.create(17), shop.cluster
+    eventually(lambda: shop.sql("TABLE writes"), bool)
     shop.declare(18)
     leader = cluster.leader("m1")
     with shop.folder.start(*UPGRADE) as client:
-        try:
-            await_work(cluster, '"stopped"')
-        finally:
-            client.kill()
-    for step in ("", "Dumping", "Loading", "Comparing", 'swapping":true', '"(ready|passed)"'):
-        await_work(cluster, step)
-        restart(cluster, leader)
-        leader = cluster.leader("m1")
+        crash_at(cluster, leader, step, client.kill)
     assert await_result(shop) == "deployed"
     assert (shop.major, shop.content) == (18, content)
     assert_no_write_is_lost(shop)
     assert shop.volumes == ["shop_data", "shop_data.pg17", "shop_uploads"]
 
 
-def test_old_version_runs_again_after_its_node_dies_during_load(shop):
+def test_upgrade_is_undone_before_swap_and_finished_after_it_if_node_dies(shop):
     content, cluster = shop.create(17), shop.cluster
     shop.declare(18)
     with shop.folder.start(*UPGRADE) as client:
-        await_work(cluster, "Loading")
-        restart(cluster, "w1")
-        assert "shop was not changed" in client.communicate()[0]
+        crash_at(cluster, "w1", "Loading")
+        output = client.communicate()[0]
+    assert "shop was not changed" in output
     assert (shop.major, shop.content) == (17, content)
     shop.await_no_leftovers()
 
     with shop.folder.start(*UPGRADE) as client:
-        await_work(cluster, 'swapping":true')
-        restart(cluster, "w1")
+        await_work(cluster, "Dumping")
+        shop.shoal("app", "restore", "shop", "--cancel")
+        assert "shop was not changed" in client.communicate()[0]
+    assert (shop.major, shop.content) == (17, content)
+
+    # The crash may hit the new server, and PostgreSQL then empties unlogged tables.
+    shop.sql('\\connect "zweite $HOME\'s"\nALTER TABLE "Grüße %s" SET LOGGED')
+    with shop.folder.start(*UPGRADE) as client:
+        crash_at(cluster, "w1", 'swapping":true')
         output = client.communicate()[0]
     assert client.returncode == 0, output
     assert (shop.major, shop.content) == (18, content)

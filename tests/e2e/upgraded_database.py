@@ -49,6 +49,7 @@ class Shop:
         self.env = {
             "POSTGRES_USER": "boss",
             "POSTGRES_PASSWORD": "secret",
+            "POSTGRES_HOST_AUTH_METHOD": "md5",
             "POSTGRES_DB": "shop",
             "POSTGRES_INITDB_ARGS": "--auth-host=md5",
         }
