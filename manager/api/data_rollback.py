@@ -26,8 +26,10 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import DataRollbackPlan, DataRollbackRequest
+from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.changes import Change
 from shoal.model.data_work import ROLLBACK_RUN, rollback_command
+from shoal.model.volume_backups import RestoredVolume
 
 
 class DataRollbackHandlers:
@@ -77,9 +79,8 @@ class DataRollbackHandlers:
         mismatches = await self._mismatches(intent)
         planned = plan_data_rollback(view, history, version, request.backup, now, mismatches)
         nodes = NodeVolumes(self._backend.agents)
-        await rights.check_caller(
-            view, (*planned.volumes, *planned.switches), nodes, operations.checks
-        )
+        replaced: list[RestoredVolume | DataSwitch] = [*planned.volumes, *planned.switches]
+        await rights.check_caller(view, replaced, nodes, operations.checks)
 
         def restoring(view: View) -> Sequence[Change]:
             changes = list(requesting(view, app, run, planned.switches, now))
@@ -90,7 +91,13 @@ class DataRollbackHandlers:
             return changes
 
         retry = rollback_command(app, version.number, planned.backup)
-        swap = DataSwap(job=run, bound=tuple(history.live), retry=retry, change=restoring)
+        swap = DataSwap(
+            job=run,
+            bound=tuple(history.live),
+            retry=retry,
+            change=restoring,
+            restored=tuple(volume.volume for volume in replaced),
+        )
         return replace(intent, swap=swap), planned
 
     async def _mismatches(self, intent: Rollback) -> Sequence[Mismatch]:

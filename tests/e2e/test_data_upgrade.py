@@ -46,7 +46,8 @@ def test_upgrade_to_new_mount_path_keeps_content_and_old_files(shop):
 
     shop.sql(WRITE)
     assert "--with-data" in shop.shoal("rollback", "shop", "--yes", status=1)
-    assert "are given up" in shop.shoal(*BACK)
+    assert "are given up" in (output := shop.shoal(*BACK))
+    assert "may not be able to read the current data" not in output
     assert (shop.major, shop.content, shop.sql(WRITES)) == (17, content, "0")
     assert shop.volumes == ["shop_data", "shop_data.pg18"]
 

@@ -26,12 +26,14 @@ class DataSwap(Struct, frozen=True, kw_only=True):
 
     Attributes:
         change: stores the job's own record, in the rollout's transaction.
+        restored: the volumes that get back the data of the version that a rollback restores.
     """
 
     job: str
     bound: tuple[str, ...]
     retry: str
     change: StoreChange
+    restored: tuple[str, ...] = ()
 
 
 class _Request(Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from shoal.model.objects import Service
 from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.local_volumes import may_be_same
 
 
 def deploy_risks(
@@ -87,7 +88,9 @@ def _image_change(
     target: Target, before: ServiceSpec, after: ServiceSpec, mounts: Mapping[str, Storage]
 ) -> Iterator[RiskyChange]:
     """Warn when existing data would be opened by an older or implicitly updated image."""
-    storage = next(iter(mounts.values()), None)
+    restored = target.intent.swap.restored if target.intent.swap else ()
+    kept = (s for s in mounts.values() if not any(may_be_same(v, s.source) for v in restored))
+    storage = next(kept, None)
     old, new = image_of(before), image_of(after)
     if storage is None or old == new:
         return
