@@ -32,8 +32,16 @@ def test_update_moves_only_the_followed_tag_of_an_old_app(
         wiki.file.write_text(json.dumps(project))
         wiki.shoal(f"deploy -f {wiki.file} --name wiki")
         containers = node.containers()
-        node.sandbox("stop", "m1")
         node.shoal = (str(TODAY.shoal),)
+        for command in (
+            "outdated",
+            "update wiki",
+            "forward wiki/web 0:80",
+            "rollback wiki --with-data --yes",
+            f"deploy -f {wiki.file} --name wiki --upgrade-data",
+        ):
+            assert "needs Shoal 0.5" in wiki.shoal(command, status=1)
+        node.sandbox("stop", "m1")
         node.sandbox("start", "m1")
         eventually(
             lambda: node.call("m1", "/nodes"),

@@ -15,6 +15,7 @@ from shoal.cli.apps.targets import Replica, is_serving, qualified_name, target_n
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.relay import RemoteConnection
+from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.concurrent import run_all
@@ -22,9 +23,7 @@ from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.port_tunnel import PortTunnel, reset_on_close
 from shoal.common.error_text import printable
-from shoal.model.api.apps import ApiVersions
 from shoal.model.api.docker_routes import CONTAINER_FORWARD
-from shoal.model.api.shoal_routes import API_VERSIONS
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -36,7 +35,6 @@ from shoal.model.errors import (
     Unavailable,
     Unimplemented,
 )
-from shoal.model.releases import series
 
 _WAIT_SECONDS, _CHECK_SECONDS = 60, 3
 
@@ -65,15 +63,8 @@ def _ports(text: str) -> tuple[int, int]:
     )
 
 
-def _too_old(host: str) -> Unimplemented:
-    return Unimplemented(
-        f"forwarding needs Shoal 0.5, and {host} is older: run `shoal cluster upgrade`"
-    )
-
-
 async def _forward(client: Client, arguments: argparse.Namespace) -> int:
-    if series((await client.get(API_VERSIONS.path(), ApiVersions)).release) < (0, 5):
-        raise _too_old(f"the manager at {client.url}")  # it would tell a user to be an admin
+    await require_release(client, "0.5", "`shoal forward`")
     name = await qualified_name(client, arguments, arguments.target)
     local, port = arguments.ports
     with loopback_listeners(local, port) as listeners:
@@ -114,7 +105,9 @@ class _Forwarder(TaskOwner):
                 self._client.hijack(path, query={"port": str(self._port)})
             )
         except UnknownRoute as error:
-            raise _too_old(f"node {replica.host}") from error
+            raise Unimplemented(
+                f"forwarding needs Shoal 0.5 on {replica.host}: run `shoal cluster upgrade`"
+            ) from error
         stack.callback(writer.transport.abort)
         stack.callback(self._tunnels.pop, replica.task_id)
         remote = RemoteConnection.of(reader, writer)

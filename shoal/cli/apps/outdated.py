@@ -5,6 +5,7 @@ import sys
 from collections.abc import Sequence
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import reminding
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
@@ -17,7 +18,7 @@ from shoal.model.api.outdated import (
     OutdatedReport,
     counts_text,
 )
-from shoal.model.errors import ErrorCode, InvalidArgument, PermissionDenied
+from shoal.model.errors import InvalidArgument, PermissionDenied
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -41,6 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:
+    await require_release(client, "0.5", "`shoal outdated`")
     if arguments.daily:
         return await _set_daily(client, arguments)
     report = await _report(client, arguments)
@@ -69,8 +71,6 @@ async def _report(client: Client, arguments: argparse.Namespace) -> OutdatedRepo
         with reminding("Still waiting for registries to respond"):
             return await client.call("POST", path, OutdatedReport, body=request)
     except PermissionDenied as error:
-        if error.code == ErrorCode.NEEDS_ADMIN:  # an older manager says so of unknown routes
-            raise PermissionDenied("this command needs Shoal 0.5 on the cluster") from error
         raise PermissionDenied(f"{error}; `--last` shows the last check") from error
 
 

@@ -19,7 +19,8 @@ from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import named_app
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import confirm_plan
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps import (
@@ -30,7 +31,6 @@ from shoal.model.api.apps import (
     Verdict,
 )
 from shoal.model.api.shoal_routes import APP_DATA_ROLLBACK, APP_DATA_ROLLBACK_PLAN, APP_HISTORY
-from shoal.model.errors import FailedPrecondition
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -108,12 +108,8 @@ async def _confirmed(
 ) -> DataRollbackRequest:
     """Show what happens to the data, and return the request for exactly that."""
     client, path = rollout.client, APP_DATA_ROLLBACK_PLAN.path(app=rollout.app)
-    try:
-        plan = await client.call("POST", path, DataRollbackPlan, body=request)
-    except UnknownRoute as error:
-        raise FailedPrecondition(
-            f"--with-data needs Shoal 0.5: upgrade {client.url}"
-        ) from error
+    await require_release(client, "0.5", "--with-data")
+    plan = await client.call("POST", path, DataRollbackPlan, body=request)
     lines = [
         f"Rollback of {rollout.app} with its data:",
         *(f"- {text}" for text in plan.effects),

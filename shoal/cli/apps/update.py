@@ -11,6 +11,7 @@ from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps import Plan, UpdateRequest
 from shoal.model.api.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
@@ -31,6 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
+    await require_release(client, "0.5", "`shoal update`")
     app, services = await selected_services(client, arguments)
     current_result().app = app
     images = (service.image for service in (await app_status(client, app)).services)

@@ -32,11 +32,11 @@ async def check_version(client: Client) -> None:
         )
 
 
-async def require_release(client: Client, since: str, flag: str) -> None:
-    """Raise if the manager is of a release that would ignore a flag."""
+async def require_release(client: Client, since: str, feature: str) -> None:
+    """Raise if the manager is older: it would ignore a new flag, or refuse a new route."""
     served = await client.get(API_VERSIONS.path(), ApiVersions)
     if series(served.release) < series(f"{since}.0"):
-        raise FailedPrecondition(f"{flag} needs Shoal {since}: upgrade {client.url}")
+        raise FailedPrecondition(f"{feature} needs Shoal {since}: upgrade {client.url}")
 
 
 async def _why_not_served(client: Client) -> str:
