@@ -129,10 +129,8 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
         work = replace(self, stage=Stage.SWAP if self.job else Stage.READY)
         if not error:
             return work
-        work, error = (
-            replace(work, backup=replace(self.backup, snapshots=())),
-            error.rstrip("."),
-        )
+        work = replace(work, backup=replace(self.backup, snapshots=()))
+        error = error.rstrip(".")
         if self.rule is BackupRule.TRY:
             warning = (
                 f"the deploy went on without a backup of {self.app}, so a rollback cannot"

@@ -86,10 +86,8 @@ def _is_same_scheme(major: int, other: int) -> bool:
 
 
 def _parse(tag: str) -> _Version | None:
-    text, stage = (
-        "".join(map(_without_other_digits, _PARTS.split(tag.replace("x86_64", "x8664")))),
-        _RELEASED,
-    )
+    text = "".join(map(_without_other_digits, _PARTS.split(tag.replace("x86_64", "x8664"))))
+    stage = _RELEASED
     if early := _PRE_RELEASE.search(text):
         stage = _STAGES[early[1].lower()], int(early[2] or 0)
         text = text[: early.start()] + text[early.end() :]
