@@ -298,7 +298,7 @@ class StoreLimits:
         for secret in [secret for secret in self._view.secrets() if secret.id in new]:
             await self._check_payload(secret)
             withheld = self._view.keyed(WithheldSettings, owner_of(secret))
-            had = {one.secret_name for one in _container(before).secrets}
+            had = {secret.secret_name for secret in _container(before).secrets}
             if secret.name in had and held_grants(self._view, current_caller()):
                 continue
             if withheld is not None and secret.name in withheld.secrets:

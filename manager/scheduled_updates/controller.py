@@ -84,7 +84,8 @@ class ScheduledUpdater:
     async def _begin(self, app: str, attempt: UpdateAttempt) -> Collection[str]:
         """Store the rollout, if a tag has moved. Return the services with rejected images."""
         specs = (
-            one.spec for one in filter(None, map(self._view.service_named, attempt.services))
+            service.spec
+            for service in filter(None, map(self._view.service_named, attempt.services))
         )
         keys = tuple(short_name(spec) for spec in specs if UPDATE_SCHEDULE in spec.labels)
         if not keys:

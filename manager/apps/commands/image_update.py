@@ -125,7 +125,9 @@ class _MovedTags:
             view, me, self._ask_agent, DeployRequest(document={}), lambda _: login
         )
         found = await pinner.pinned(replace(app, services=moved))
-        digests = {image_of(one.spec).partition("@")[2] for one in found.services.values()}
+        digests = {
+            image_of(service.spec).partition("@")[2] for service in found.services.values()
+        }
         if len(digests | {tag.digest for tag in present.values()}) > 1:
             raise Conflict("the tag has just moved again; try again")
         self.pinned |= {name: service.spec for name, service in found.services.items()}

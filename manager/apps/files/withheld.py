@@ -142,7 +142,7 @@ async def _without_granted(
             closed[name] = spec
         elif names and (source := sources.get(name)):
             uses = await asyncio.to_thread(finder.of, source, spec)
-            names -= {one for one in uses.concealed if source.is_stored(one)}
+            names -= {variable for variable in uses.concealed if source.is_stored(variable)}
     return Withheld(names, closed)
 
 

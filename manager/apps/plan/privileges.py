@@ -76,8 +76,8 @@ def _check_external(
     """Swarm's secrets and configs have no author, so only a privileged service vouches."""
     app, checks = target.app, operations.checks
     stored = (secret_name(app.name, key) for key in present(state.settings.stored.secrets))
-    known = {("secret", name) for name in (*stored, *(one.name for one in app.secrets))}
-    known |= {("config", one.name) for one in app.configs}
+    known = {("secret", name) for name in (*stored, *(secret.name for secret in app.secrets))}
+    known |= {("config", config.name) for config in app.configs}
     for running in operations.memory.services_of_app(app.name):
         if checks.known_privileges(operations.memory, running.spec):
             known.update(references_of(running.spec))

@@ -23,5 +23,7 @@ def why_busy(view: View, app: str) -> str:
 
 def is_updating(view: View, app: str) -> bool:
     """Whether tasks are being replaced, as after `docker stack deploy` or a restart."""
-    running = (one for one in view.services_of_app(app) if not is_stopped(view, one))
+    running = (
+        service for service in view.services_of_app(app) if not is_stopped(view, service)
+    )
     return any(update_state(service) in IN_PROGRESS for service in running)

@@ -34,7 +34,7 @@ async def _wake(client: Client, app: str, target: Target) -> None:
             follower = Follower("shoal ps", pace=partial(Pace, longest=0.25))
             while not start.done():
                 replicas = await follower.poll(list_replicas, client, Target(target.services))
-                if any(one.is_wanted and one.state == "running" for one in replicas):
+                if any(task.is_wanted and task.state == "running" for task in replicas):
                     start.cancel()
                     break
     if not start.cancelled() and not (verdict := start.result()).succeeded:

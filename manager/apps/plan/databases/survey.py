@@ -123,7 +123,7 @@ class _Survey:
         return login
 
     async def _of_postgres(self, step: ServiceStep, comparison: Comparison) -> Mismatch | str:
-        """Return what is certain, or else the text of a risk; "" if all is well."""
+        """Return what is certain, or else the text of a risk; "" if there is neither."""
         node, new, places = comparison.site.node, comparison.new, comparison.places_to_read
         answers = await run_all(self._evidence.versions(node, place) for place in places)
         versions = {p: major for answer in answers for p, major in (answer or {}).items()}
