@@ -3,7 +3,7 @@
 Journals and canaries have these facts only for a while, so an app with a schedule stores them.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from manager.orchestration.orchestrator.spec_journal import entries_of, spec_of
 from manager.view import View
@@ -62,7 +62,7 @@ def has_failed(view: View, service: Service) -> bool:
 
 
 def _of_service(
-    view: View, app: str, service: Service, stored: Iterable[str]
+    view: View, app: str, service: Service, stored: Collection[str]
 ) -> tuple[str, ...]:
     rejected, entries = dict.fromkeys(stored, True), entries_of(view, service)
     earlier: list[str] = []
@@ -75,7 +75,9 @@ def _of_service(
                 rejected[earlier[-1]] = True
             elif entry.outcome in _FAILURES:
                 rejected[image] = True
-        if entry.outcome is Outcome.WORKED and image in rejected:
+        # The journal may show that an image worked, but no longer that it was rolled back.
+        may_return = image not in stored or image == image_of(service.spec)
+        if entry.outcome is Outcome.WORKED and image in rejected and may_return:
             rejected[image] = False
         earlier.append(image)
     canary = view.keyed(Canary, service.id)

@@ -136,6 +136,23 @@ async def test_rolled_back_digest_is_skipped_after_its_versions_are_gone(
     assert not shop.memory.keyed(ScheduledUpdates, APP).rejected
 
 
+@pytest.mark.release
+@upgraded
+async def test_rolled_back_digest_is_skipped_after_many_updates_of_another_service(
+    shop: AppCluster,
+) -> None:
+    await shop.deploy(project(web=WEB, db="db"))
+    shop.moved = {"web": "new"}
+    await run_schedule(shop)
+    await shop.rollback()
+    await lead(shop, 2)
+    for shop.release in range(2, 13):
+        assert (await update(shop, "db")).changed
+    assert 3 not in shop.versions()
+    await run_schedule(shop)
+    assert contents(shop, "web") == ["web"]
+
+
 @upgraded
 async def test_failed_migration_holds_back_its_service_in_later_runs(shop: AppCluster) -> None:
     await shop.deploy(project(migrate=WEB | {"image": "job"}, web=MIGRATED | WEB))
