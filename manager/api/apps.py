@@ -191,7 +191,7 @@ class AppHandlers:
     async def update(self, call: Call) -> web.StreamResponse:
         app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
         from manager.apps.commands.deployer import UnconfirmedRisks
-        from manager.apps.commands.image_update import unchanged_verdict, update_intent
+        from manager.apps.commands.image_update import finish_unchanged, update_intent
 
         request = await call.body(UpdateRequest)
         if follower := await deployer.repeated(app, request.request_id):
@@ -207,10 +207,11 @@ class AppHandlers:
             return await ask_to_confirm(call, error.risks)
         if follower is not None:
             return await roll_out(call, follower, intent.app.notices)
+        verdict = await finish_unchanged(backend.operations, intent)
         stream = await call.stream("application/json")
         for notice in intent.app.notices:
             await stream.json(DeployEvent(notice=notice))
-        await stream.json(DeployEvent(verdict=unchanged_verdict(backend.operations, intent)))
+        await stream.json(DeployEvent(verdict=verdict))
         return stream.response
 
     @handles(shoal_routes.APP_MARK_FAILED)

@@ -17,12 +17,15 @@ from manager.apps.state.followed_tags import followed_tags
 from manager.apps.status.app import app_status
 from manager.control.image_logins import login_of, source_login
 from manager.control.operations import Operations
+from manager.store.keyed_changes import edit
 from manager.store.tables import tables_of
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import DeployRequest, UpdateRequest, Verdict
+from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
+from shoal.model.changes import Group
 from shoal.model.data_work import BackupRule
 from shoal.model.defaults import image_of
 from shoal.model.errors import TEMPORARY_CODES, ClusterError, Conflict, InvalidArgument
@@ -145,7 +148,9 @@ def unchanged_summary(operations: Operations, intent: UpdateImages) -> str:
     return f"No changes: {app} is up to date{part}"
 
 
-def unchanged_verdict(operations: Operations, intent: UpdateImages) -> Verdict:
+async def finish_unchanged(operations: Operations, intent: UpdateImages) -> Verdict:
+    """End an update without services. It has no version that would end a schedule's problem."""
+    await operations.writer.write(lambda: (_ending_refusals(operations.memory, intent), None))
     return Verdict(
         succeeded=True,
         changed=False,
@@ -153,3 +158,15 @@ def unchanged_verdict(operations: Operations, intent: UpdateImages) -> Verdict:
         status=app_status(operations.memory, intent.app.name, operations.me),
         is_verified=True,
     )
+
+
+def _ending_refusals(view: View, intent: UpdateImages) -> Group:
+    """Forget why scheduled updates of the services that are up to date could not begin."""
+    app = intent.app.name
+    if (record := view.keyed(ScheduledUpdates, app)) is None:
+        return Group(())
+    services = dict(record.services)
+    for name in intent.checked.intersection(services):
+        if (failure := services[name].failure) and failure.refusals:
+            services[name] = replace(services[name], failure=None)
+    return Group(edit(view, ScheduledUpdates, app, None, services=services))

@@ -182,6 +182,20 @@ async def test_registry_failure_is_a_problem_and_is_retried_briefly(shop: AppClu
 
 
 @upgraded
+async def test_update_without_changes_ends_the_problem_of_a_failed_lookup(
+    shop: AppCluster,
+) -> None:
+    await shop.deploy(project(web=WEB, db="db"))
+    shop.release = None
+    await run_schedule(shop, 400)
+    shop.release = 1
+    assert not (await update(shop, "db")).changed
+    assert "could not begin" in alert(shop)
+    assert not (await update(shop)).changed
+    assert not alert(shop)
+
+
+@upgraded
 async def test_schedule_waits_for_a_users_rollout(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     deploy = shop.start(shop.deploy(project(web=WEB, db="slow")))

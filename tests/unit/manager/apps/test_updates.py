@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.commands.image_update import unchanged_verdict, update_intent
+from manager.apps.commands.image_update import finish_unchanged, update_intent
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import Fixed, followed_tags
@@ -64,7 +64,7 @@ async def intent_of(shop: AppCluster, *services: str):
 async def update(shop: AppCluster, *services: str):
     if (intent := await intent_of(shop, *services)).app.services:
         return await shop.roll_out(intent, 0)
-    return unchanged_verdict(shop.manager.operations, intent)
+    return await finish_unchanged(shop.manager.operations, intent)
 
 
 def contents(shop: AppCluster, *keys: str) -> list[str]:
