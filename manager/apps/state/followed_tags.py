@@ -40,7 +40,6 @@ class FollowedTag(Struct, frozen=True, kw_only=True):
 
     Attributes:
         tag: its name without the digest, such as `postgres:16`; empty if it has no tag.
-        digest: the one that the service runs; empty if the image was never pinned.
         fixed: why no update moves it; None if it follows `tag`.
         is_pulled_once: it has `pull_policy: missing`, so no schedule moves it.
         has_platform: its platform comes from the Compose file, and not from the image.
@@ -48,7 +47,6 @@ class FollowedTag(Struct, frozen=True, kw_only=True):
     """
 
     tag: str
-    digest: str
     fixed: Fixed | None = None
     is_pulled_once: bool = False
     has_platform: bool = False
@@ -76,7 +74,6 @@ def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag
             fixed = Fixed.NEVER_PULLED
         found[name] = FollowedTag(
             tag=tag,
-            digest=image_of(spec).partition("@")[2],
             fixed=fixed,
             is_pulled_once=keys[name].pull_policy in ("missing", "if_not_present"),
             has_platform=keys[name].has_platform,
