@@ -31,6 +31,7 @@ from typing import Any, Final, NoReturn
 from agent.disk import layer_format, overlay_attributes
 from agent.disk.confinement import confine
 from agent.disk.tar_headers import plain_file_header
+from agent.images.layer_stream import Member, Refused
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
 
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
@@ -258,7 +259,9 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     if not source.peek(1):
         return {}  # empty input, without even the end marker of an archive
     try:
-        with tarfile.open(fileobj=source, mode="r|*", bufsize=_TAR_BUFFER) as archive:
+        with tarfile.open(
+            fileobj=source, mode="r|*", bufsize=_TAR_BUFFER, tarinfo=Member
+        ) as archive:
             # `_extract` does the checks. Python 3.11.2 of Debian 12 has this as an attribute
             # only, not as an argument.
             archive.extraction_filter = _unfiltered
@@ -267,9 +270,10 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
                 archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
                 if member.isdir():
                     directories.append(member)
-    except (tarfile.TarError, zlib.error, EOFError) as error:
+    except (tarfile.TarError, Refused, zlib.error, EOFError) as error:
         raise Failure(
-            "InvalidArgument", f"the archive is not a valid tar file: {error}"
+            "InvalidArgument",
+            f"the archive is not a valid tar file: {error.__cause__ or error}",
         ) from error
     for member in reversed(directories):
         os.utime(member.name, (member.mtime, member.mtime))
