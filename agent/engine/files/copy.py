@@ -104,7 +104,7 @@ class ContainerFiles:
         cannot be read completely.
         """
         _refuse_hidden_file(container, path)
-        request = {"do": "pack", **_path_and_name(path)}
+        request = {"do": "pack", "hidden": _hidden_files(container), **_path_and_name(path)}
         async with self._run_copy_program(container, request, shown_name=shown_name) as child:
             yield _output(child, remote=container.record.remote_mounts)
 
@@ -317,17 +317,23 @@ def _mounts(container: Container, prepared_mounts: PreparedMounts) -> list[dict[
     return found
 
 
+def _hidden_files(container: Container) -> list[str]:
+    """Return the paths of secrets, and of a stopped task's configs: a copy would be empty."""
+    return [
+        file.destination
+        for file in container.record.files
+        if file.name != CONFIG_FILE or not container.state.running
+    ]
+
+
 def _refuse_hidden_file(container: Container, path: str) -> None:
-    """Refuse to copy a secret, or a stopped task's config: the copy would be empty."""
-    for file in container.record.files:
-        if file.destination != _absolute(path):
-            continue
-        if not container.state.running:
-            raise NotFound(f"{path} is a secret or config, which is removed when its task ends")
-        if file.name != CONFIG_FILE:
-            raise PermissionDenied(
-                f"{path} is a mounted secret, which is not copied: read it with `docker exec`"
-            )
+    if _absolute(path) not in _hidden_files(container):
+        return
+    if not container.state.running:
+        raise NotFound(f"{path} is a secret or config, which is removed when its task ends")
+    raise PermissionDenied(
+        f"{path} is a mounted secret, which is not copied: read it with `docker exec`"
+    )
 
 
 async def _output(

@@ -103,9 +103,11 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
     """Write a recursive tar archive of a path to stdout.
 
     With an empty `name` the archive has the entries of the directory, not the directory itself.
+    The files in `hidden` are left out.
     """
     os.lstat(request["path"])
     with _archive_on_stdout() as archive:
+        archive.hidden = frozenset(map(posixpath.realpath, request.get("hidden", ())))
         if request["name"] == "/":  # clients expect the slash, which tarfile strips
             archive.add(request["path"], "/", filter=_with_leading_slash)
         elif request["name"]:
@@ -122,6 +124,22 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
 class _Archive(tarfile.TarFile):
     """An archive that keeps file capabilities."""
 
+    hidden: frozenset[str] = frozenset()
+
+    def add(self, name: Any, *more: Any, **options: Any) -> None:  # type: ignore[explicit-override]  # only the standard library may be imported
+        """Add a path, unless it is hidden or the container has just deleted it."""
+        with contextlib.suppress(FileNotFoundError):
+            if not self._is_hidden(name):
+                super().add(name, *more, **options)
+
+    def _is_hidden(self, path: str) -> bool:
+        parent, name = posixpath.split(path)
+        return any(
+            hidden.endswith(f"/{name}")
+            and hidden == posixpath.join(posixpath.realpath(parent), name)
+            for hidden in self.hidden
+        )
+
     def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
         member = super().gettarinfo(name, *more, **options)
         if member is not None and member.isreg():  # type: ignore[redundant-expr]  # a socket
@@ -131,7 +149,7 @@ class _Archive(tarfile.TarFile):
         return member
 
 
-def _archive_on_stdout() -> tarfile.TarFile:
+def _archive_on_stdout() -> _Archive:
     return _Archive.open(  # type: ignore[call-overload, no-any-return]  # lacks `copybufsize`
         fileobj=sys.stdout.buffer,
         mode="w|",
