@@ -153,6 +153,10 @@ async def _upload(
         # A mount point's parent may be read-only.
         inside = await files.resolve(place.path)
         place = Place(place.path, "") if inside[1:] == (place.path, "directory") else place
+    if local and local.is_directory:
+        for name, missed in (await files.missed_below(place.path)).items():
+            if await asyncio.to_thread(os.path.lexists, posixpath.join(local.path, name)):
+                say(f"warning: {missed}")
     await files.write(place.directory, _archive(local, place.name))
     note = "" if mount else " (not in a volume: lost when the task is replaced)"
     say(f"Copied to {place.path} in {replica}{note}")
@@ -160,8 +164,12 @@ async def _upload(
 
 async def _archive(local: _Source | None, name: str) -> AsyncIterator[bytes]:
     chunks = local and pack(local.path, name, _skip)
+    is_empty = True
     while data := await (asyncio.to_thread(next, chunks, b"") if chunks else read_input()):
+        is_empty = False
         yield data
+    if is_empty:  # the command before the pipe has failed
+        raise InvalidArgument("standard input is empty: - reads a tar archive")
 
 
 async def _download(files: TaskFiles, replica: Replica, arguments: argparse.Namespace) -> None:
@@ -172,14 +180,26 @@ async def _download(files: TaskFiles, replica: Replica, arguments: argparse.Name
     else:
         path = posixpath.join((await files.resolve(posixpath.dirname(source))).path, name)
     await files.mount_type(path)
+    for missed in (await files.missed_below(path)).values():
+        say(f"warning: {missed}")
     destination = None if written == _STREAM else _local_destination(written)
     async with files.read(path if arguments.follow_link and name else source) as chunks:
         if destination:
             place = await _unpack(chunks, source, destination)
             say(f"Copied from {replica} to {place.path}")
-            return
-        async for chunk in chunks:
-            sys.stdout.buffer.write(chunk)
+        else:
+            await _print_archive(chunks)
+
+
+async def _print_archive(chunks: AsyncIterator[bytes]) -> None:
+    try:
+        with os.fdopen(sys.stdout.fileno(), "wb", closefd=False) as output:
+            async for chunk in chunks:
+                output.write(chunk)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise FailedPrecondition(f"cannot write the archive: {error.strerror}") from error
 
 
 def _local_destination(written: str) -> Destination:

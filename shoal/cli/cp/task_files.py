@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.cp.paths import Destination, Kind
+from shoal.cli.cp.paths import Destination, Kind, Place
 from shoal.model.api.docker_routes import ARCHIVE_GET, CONTAINER_INSPECT
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
@@ -42,6 +42,7 @@ class TaskFiles:
     def __init__(self, client: Client, container: str) -> None:
         self._client, self._container = client, container
         self._archive = ARCHIVE_GET.path(id=container)
+        self._stats: dict[str, _Stat | None] = {}
 
     def read(self, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         return self._client.stream("GET", self._archive, query={"path": path})
@@ -52,19 +53,31 @@ class TaskFiles:
 
     async def resolve(self, written: str) -> Destination:
         """Follow all symlinks of a path, whose parent must exist."""
+        found, is_complete = await self._follow(written)
+        if not is_complete:
+            await self.mount_type(found.path)
+            raise NotFound(f"there is no directory {found.path}")
+        return found
+
+    async def _follow(self, written: str) -> tuple[Destination, bool]:
+        """Resolve a path as far as it exists, and tell whether its parent was reached."""
         path = "/"
         kind: Kind = "directory"
         for part in filter(None, posixpath.normpath(f"/{written}").split("/")):
             if kind != "directory":
-                await self.mount_type(path)
-                raise NotFound(f"there is no directory {path}")
+                return Destination(written, path, kind), False
             found = await self._stat(path := posixpath.join(path, part))
             if found and found.link_target:
                 found = await self._stat(path := found.link_target)
             kind = "missing" if not found else "directory" if found.mode & DIRECTORY else "file"
-        return Destination(written, path, kind)
+        return Destination(written, path, kind), True
 
     async def _stat(self, path: str) -> _Stat | None:
+        if path not in self._stats:
+            self._stats[path] = await self._ask_stat(path)
+        return self._stats[path]
+
+    async def _ask_stat(self, path: str) -> _Stat | None:
         try:
             headers = await self._client.head(self._archive, query={"path": path})
         except NotFound:
@@ -75,15 +88,38 @@ class TaskFiles:
         encoded = headers["x-docker-container-path-stat"]
         return msgspec.json.decode(base64.b64decode(encoded), type=_Stat)
 
+    async def _mounts(self) -> dict[str, str]:
+        """Return the types of the mounts by resolved path: `/var/run` is often a symlink."""
+        shown = await self._client.get(CONTAINER_INSPECT.path(id=self._container), _Container)
+        declared = dict.fromkeys(shown.host_config.tmpfs or (), "tmpfs")
+        declared |= {mount.destination: mount.type for mount in shown.mounts}
+        mounts = dict(_OF_THE_KERNEL)
+        for point, kind in declared.items():
+            # A volume itself is not asked: its file server may be down.
+            parent, name = (point, "") if kind == "tmpfs" else posixpath.split(point)
+            found, is_complete = await self._follow(parent)
+            mounts[Place(found.path, name).path if is_complete else point] = kind
+        return mounts
+
     async def mount_type(self, path: str) -> str:
         """Return the type of a resolved path's mount, or "". Refuse one that a copy misses."""
-        shown = await self._client.get(CONTAINER_INSPECT.path(id=self._container), _Container)
-        mounts = _OF_THE_KERNEL | dict.fromkeys(shown.host_config.tmpfs or (), "tmpfs")
-        mounts |= {mount.destination: mount.type for mount in shown.mounts}
+        mounts = await self._mounts()
         point = max(filter(PurePosixPath(path).is_relative_to, mounts), key=len, default="")
         if (kind := mounts.get(point, "")) in _OF_THE_KERNEL.values():
             raise FailedPrecondition(
-                f"{point} is a {kind} mount, which a copy cannot reach: use another path, or"
-                " `shoal exec` with cat or tar"
+                f"{_unreachable(point, kind)}: use another path, or `shoal exec` with cat"
+                " or tar"
             )
         return kind
+
+    async def missed_below(self, path: str) -> dict[str, str]:
+        """Describe the mounts in a resolved directory that a copy misses, by relative path."""
+        return {
+            posixpath.relpath(point, path): _unreachable(point, kind)
+            for point, kind in (await self._mounts()).items()
+            if kind in _OF_THE_KERNEL.values() and PurePosixPath(point).is_relative_to(path)
+        }
+
+
+def _unreachable(point: str, kind: str) -> str:
+    return f"{point} is a {kind} mount, which a copy cannot reach"
