@@ -50,16 +50,17 @@ def confine(
     os.chroot(root)
     os.chdir("/")
     for mount, is_file, _ in clones:
-        _create_mount_point(mount["destination"], is_file=is_file)
+        _create_mount_point(posixpath.realpath(mount["destination"]), is_file=is_file)
     if flags:
         libc.mount(None, "/", _REMOUNT | flags)
     for mount, _, clone in clones:
+        point = posixpath.realpath(mount["destination"])  # runc follows a symlink too
         try:
-            libc.attach_mount(clone, mount["destination"], follow_symlinks=False)
+            libc.attach_mount(clone, point, follow_symlinks=False)
         except OSError:
             continue  # a file where a directory is needed, or the reverse: the start reports it
         read_only = 0 if mount["rw"] else libc.MS_RDONLY
-        libc.mount(None, mount["destination"], _REMOUNT | libc.MS_NODEV | read_only)
+        libc.mount(None, point, _REMOUNT | libc.MS_NODEV | read_only)
     libc.check(libc.LIBC.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "prctl")
 
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.root
 
 
 def start(root, **request):
-    request |= {"root": str(root), "container": "web", "mounts": [], "read_only": False}
+    request = {"root": str(root), "container": "", "mounts": [], "read_only": False} | request
     command = (*isolated_python(Path(copy_program.__file__)), json.dumps(request))
     pipe = subprocess.PIPE
     return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe)
@@ -59,3 +59,14 @@ def test_pack_leaves_out_empty_mount_point_of_secret(tmp_path):
     hidden = ["/run/secrets/key", "/run/secrets/missing"]
     process = start(tmp_path, do="pack", path="/var/run/secrets", name="s", hidden=hidden)
     assert names(finish(process)[0]) == ["s", "s/other"]
+
+
+@pytest.mark.parametrize("target", ["/existing", "missing/data"])
+def test_unpack_reaches_volume_whose_mount_point_is_a_symlink(tmp_path, target):
+    write_files(tmp_path, {"root/existing/old": "", "volume/old": ""})
+    (tmp_path / "root/link").symlink_to(target)
+    mounts = [{"source": str(tmp_path / "volume"), "destination": "/link", "rw": True}]
+    request = {"do": "unpack", "path": "/link", "mounts": mounts, "no_overwrite": True}
+    _, outcome = finish(start(tmp_path / "root", **request), tarfile.TarInfo("new").tobuf())
+    assert outcome == {}
+    assert list(tmp_path.rglob("new")) == [tmp_path / "volume/new"]
