@@ -8,7 +8,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
 
 
-def read_secret(what: str, *, confirm: bool = False) -> str:
+def read_secret(what: str, *, confirm: bool = False, multiline: bool = False) -> str:
     """Prompt on the terminal, or read stdin if it is not a terminal. Skip blank lines."""
     if not sys.stdin.isatty():
         secret = decode_text(sys.stdin.buffer.read(1 << 16), f"the {what}").rstrip("\r\n")
@@ -24,7 +24,7 @@ def read_secret(what: str, *, confirm: bool = False) -> str:
             raise InvalidArgument(
                 f"the {what} is not in the encoding that LANG names"
             ) from error
-    if len(secret.splitlines()) != 1:
+    if len(secret.splitlines()) != 1 and not (multiline and secret):
         raise InvalidArgument(
             f"enter the {what} as one line, at the prompt or on standard input"
         )

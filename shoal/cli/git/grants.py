@@ -75,7 +75,7 @@ def _read_login(arguments: argparse.Namespace) -> None:
         )
     if not (arguments.password_stdin or has_terminal()):
         raise InvalidArgument("without a terminal, give the password with --password-stdin")
-    arguments.password = read_secret("password").strip()
+    arguments.password = read_secret("password", multiline=True).strip()  # or a JSON key
 
 
 async def _login(client: Client, arguments: argparse.Namespace) -> int:

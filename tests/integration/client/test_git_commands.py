@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli import confirmation, subcommands
+from shoal.model.api.git_grants import GrantsStatus
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange
@@ -213,3 +214,14 @@ async def test_host_key_is_read_from_a_file_with_public_keys(shoal, router, sent
     file.write_text("ssh-ed25519 AAAA", encoding="utf-16")
     await shoal(f"add shop {URL} -d --host-key {file}")
     assert [request.host_key for request in sent] == ["ssh-ed25519 AAAA"]
+
+
+async def test_login_takes_a_json_key_of_several_lines(shoal, router, sent, monkeypatch):
+    key = json.dumps({"type": "service_account", "private_key": "a\nb\n"}, indent=2)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{key}\n".encode())))
+    status = GrantsStatus(app="shop", url=URL, branch="main")
+    answer(router, "GET", f"{GIT}/grants", status)
+    answer(router, "POST", "/auth", {})
+    answer(router, "POST", f"{GIT}/grants", status)
+    assert (await shoal("login shop r.test/a -u _json_key --password-stdin"))[0] == 0
+    assert sent[0]["password"] == sent[1].password == key
