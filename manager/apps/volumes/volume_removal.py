@@ -12,6 +12,7 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
+from manager.source_grants import reserved_volumes
 from manager.store.keyed_changes import delete, edit
 from manager.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
@@ -112,10 +113,18 @@ class AppVolumes:
             return _EXTERNAL
         if item.app not in ("", self._app):
             return "another app has created it"
+        if self._may_be_granted(item):
+            return "the app has not created it"
         users = [*self._other_users(item), *(f"container {name}" for name in item.containers)]
         if not users:
             return ""
         return "it is in use outside the app" if caller_apps() else f"{users[0]} uses it"
+
+    def _may_be_granted(self, item: InventoryItem) -> bool:
+        """A push can declare a granted volume as the app's, and versions outlast the grant."""
+        if item.app or item.name in self.anonymous or item.name.startswith(f"{self._app}_"):
+            return False
+        return bool(caller_apps() or reserved_volumes(self._view, self._app, [item.name]))
 
     def _other_users(self, item: InventoryItem) -> Iterator[str]:
         view = self._view

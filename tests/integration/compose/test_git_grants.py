@@ -13,7 +13,7 @@ from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.control.image_logins import login_of
 from manager.source_grants import job_apps
-from shoal.common.engine_http.callers import acting_as
+from shoal.common.engine_http.callers import acting_as, current_caller
 from shoal.model.access.image_names import NameChanges
 from shoal.model.api.apps import UpdateRequest
 from shoal.model.api.host_paths import PathKind
@@ -29,6 +29,7 @@ from shoal.model.volumes.snapshot_content import SnapshotContent
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
+from tests.unit.manager.apps.test_volume_removal import Nodes, volume
 from tests.unit.manager.git.git_cluster import GitCluster, deployed, with_git
 
 TOKEN = replace(person("ci", "deployer", "shop"), via="")  # so it needs no stored account
@@ -417,3 +418,20 @@ async def test_removal_of_the_source_says_that_deployers_get_its_volumes(app: So
     assert await app.push(compose(*MEDIA)) == ""
     (answer,) = await app.git.send("DELETE", "shop/git")
     assert b"Deployers and tokens of shop can now reach the volume media" in answer
+
+
+@pytest.mark.parametrize("is_by_token", [False, True])
+def test_removal_of_the_app_keeps_a_granted_volume_that_it_did_not_create(is_by_token):
+    async def test(app: Source) -> None:
+        await app.grant("volume media:ro")
+        both = "volumes: ['m:/m:ro', 'own:/o']", "volumes: {m: {name: media}, own: {}}"
+        assert await app.push(compose(*both)) == ""
+        if is_by_token:
+            assert await app.push(compose("")) == ""
+            await app.grant(RevokeAll=True)
+        nodes = Nodes(app.cluster, volume("media", app=""), volume("shop_own", app=""))
+        with acting_as(TOKEN if is_by_token else current_caller()):
+            removal = await nodes.remover.remove()
+        assert (removal.volumes, removal.kept_volumes) == (("shop_own on w1",), ("media",))
+
+    with_source(test)()
