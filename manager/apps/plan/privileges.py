@@ -111,7 +111,7 @@ def _check_builds(state: AppState, target: Target, granted: list[ServiceSpec]) -
                 f"service {short_name(granted[0])} has grants, and the variable {name}, which"
                 f" {variables[name].updated_by} has set as a deployer, could reach its image"
                 f" through the build of {short_name(spec)}. Check it with `shoal env ls"
-                f" --reveal {name}`, and set it again as an admin"
+                f" --reveal {name} --app {target.app.name}`, and set it again as an admin"
             )
 
 

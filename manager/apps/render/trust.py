@@ -36,14 +36,15 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
         if not entry.by_admin and (name in uses.names or short_name(spec) in entry.services):
             return (
                 f"the variable {name}, which {entry.updated_by} has set as a deployer. Check"
-                f" it with `shoal env ls --reveal {name}`, and set it again as an admin"
+                f" it with `shoal env ls --reveal {name} --app {app_of(spec.labels)}`, and set"
+                " it again as an admin"
             )
     used = {reference.secret_name for reference in container_of(spec).secrets}
     for key, entry in (present(settings.secrets) | _of_kind(SECRET, unreplaced)).items():
         if not entry.by_admin and secret_name(app_of(spec.labels), key) in used:
             return (
                 f"the secret {key}, which no admin has stored. Set it again as an admin, with"
-                f" `shoal secret set {key}`"
+                f" `shoal secret set {key} --app {app_of(spec.labels)}`"
             )
     is_untrusted = old.project.by_deployer and not old.project.by_grant
     if is_untrusted and refresher.changed_names(old, result.source, uses):

@@ -224,9 +224,13 @@ async def test_only_values_of_admins_reach_a_granted_service(app: Source):
     text = compose(
         CLOCK + ", command: '${MODE}', secrets: [key]", "secrets: {key: {file: key}}"
     )
-    assert "variable MODE, which ci has set" in await app.push(text, key="x")
+    refusal = await app.push(text, key="x")
+    assert "variable MODE, which ci has set" in refusal
+    assert "`shoal env ls --reveal MODE --app shop`" in refusal
     await app.set(MODE="serve")
-    assert "secret key, which no admin has stored" in await app.push(text, key="x")
+    refusal = await app.push(text, key="x")
+    assert "secret key, which no admin has stored" in refusal
+    assert "`shoal secret set key --app shop`" in refusal
     await app.set_secret(key=b"ours")
     assert await app.push(text, key="x") == ""
     assert (await app.set(MODE="work")).succeeded
