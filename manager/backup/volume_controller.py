@@ -19,7 +19,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import peers, waits_for_database
-from manager.backup.volumes.rollout_backups import advancing, unawaited
+from manager.backup.volumes.rollout_backups import advancing, is_due_anyway, unawaited
 from manager.backup.volumes.status import (
     Schedule,
     is_requested,
@@ -113,9 +113,12 @@ class VolumeBackups:
             advancing(self._view, work.app, now) for work in self._view.all_keyed(DataWork)
         ]
         for record in unawaited(self._view):
-            if (key := record.id.partition("/")[2]) in self._jobs.running:
-                self._jobs.cancel(key)
-            steps.append((Update(replace(record, order=None, started_at=None)),))
+            withdrawn = replace(record, order=None)
+            if not is_due_anyway(self._view, record, now):
+                withdrawn = replace(withdrawn, started_at=None)
+                if (key := record.id.partition("/")[2]) in self._jobs.running:
+                    self._jobs.cancel(key)
+            steps.append((Update(withdrawn),))
         if groups := [
             Group(changes, "backup before a rollout") for changes in steps if changes
         ]:

@@ -8,7 +8,12 @@ from msgspec.structs import replace
 from manager.apps.records.version_backups import keeping
 from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import AppVolume, uncovered_data, volumes_of_app
-from manager.backup.volumes.status import followed_backup, record_of, schedule_of
+from manager.backup.volumes.status import (
+    followed_backup,
+    next_backup_at,
+    record_of,
+    schedule_of,
+)
 from manager.data_locks import awaited_work
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.store.keyed_changes import put
@@ -83,6 +88,12 @@ def unawaited(view: View) -> Iterator[VolumeBackupRecord]:
         is_own = work is not None and record.order == BackupOrder(at=work.created_at)
         if is_own and _awaiting(view, record.app) is None:
             yield record
+
+
+def is_due_anyway(view: View, record: VolumeBackupRecord, now: datetime) -> bool:
+    """Whether a backup is due without its request: a cancelled one would only start over."""
+    schedule, unrequested = schedule_of(view), replace(record, order=None)
+    return schedule is not None and next_backup_at(view, schedule, unrequested, now) <= now
 
 
 def _snapshot(work: DataWork, volume: AppVolume) -> KeptSnapshot | None:

@@ -16,6 +16,7 @@ from shoal.model.api.repositories import Retention
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.data_work import BackupRule
 from shoal.model.errors import FailedPrecondition
+from tests.polling import until
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.migrating_app import release, with_shop
@@ -83,6 +84,17 @@ async def test_deploy_without_backup_overtakes_waiting_update(shop):
         assert (await shop.cluster.deploy(release("web:2"), no_backup=True)).succeeded
         await waiting
     assert not shop.apps.disks.running
+
+
+@with_shop
+async def test_deploy_does_not_restart_running_scheduled_backup(shop):
+    await shop.apps.schedule(cron="*/5 * * * *")
+    shop.apps.write(shop_db="more rows")
+    shop.apps.disks.seconds = 120
+    await until(lambda: shop.apps.disks.running, bool, seconds=None, pause=5)
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    await asyncio.sleep(60)
+    assert shop.apps.storage.repositories["shop_db"].contents[-1] == "more rows"
 
 
 @with_shop
