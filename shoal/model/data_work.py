@@ -99,6 +99,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         rollout: the `uid` of that rollout.
         backup: the present data, with the snapshots that it has so far.
+        requested_at: when an overtaken rollout requested the backups that are still open.
         job: the ID of the job that replaces data, such as an `AppRestore.run`; empty if none.
         bound: the services whose present specs must never run on the new data.
         retry: the command that repeats the job.
@@ -115,6 +116,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     stage: Stage
     rule: BackupRule = BackupRule.NONE
     backup: VersionBackup
+    requested_at: datetime | None = None
     job: str = ""
     bound: tuple[str, ...] = ()
     retry: str = ""

@@ -107,10 +107,13 @@ def recording(
 
 
 def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[Change, ...]:
-    if work is None and (overtaken := awaited_work(view, rollout.app)):
+    overtaken = awaited_work(view, rollout.app)
+    if work is None and overtaken is not None:
         return (Update(replace(overtaken, stage=Stage.PASSED)),)  # so its backup is cancelled
     if work is None:
         return delete(view, DataWork, rollout.app)
+    if overtaken is not None:
+        work = replace(work, requested_at=overtaken.requested_at or overtaken.created_at)
     if (broken := broken_swap(view, rollout.app)) is not None:
         work = replace(
             work, has_begun_swapping=True, stopped=broken.stopped, backup=broken.backup

@@ -62,6 +62,10 @@ def _awaiting(view: View, app: str) -> DataWork | None:
     return work if work is not None and work.stage is Stage.BACKUP else None
 
 
+def _order(work: DataWork) -> BackupOrder:
+    return BackupOrder(at=work.requested_at or work.created_at)
+
+
 def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
     """Return the changes that request the missing snapshots, or end the wait for them."""
     if (work := _awaiting(view, app)) is None:
@@ -70,7 +74,7 @@ def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
         return (Update(work.after_backup(reason)),)
     records = {volume: record_of(view, volume.key, now) for volume in _volumes(view, app)}
     if missing := [record for v, record in records.items() if _snapshot(work, v) is None]:
-        order = BackupOrder(at=work.created_at)
+        order = _order(work)
         return tuple(put(view, replace(r, order=order)) for r in missing if r.order is None)
     if any(followed_backup(view, record, now) for record in records.values()):
         return ()  # files that were read before a dump are read again
@@ -85,7 +89,7 @@ def unawaited(view: View) -> Iterator[VolumeBackupRecord]:
     """
     for record in view.all_keyed(VolumeBackupRecord):
         work = view.keyed(DataWork, record.app)
-        is_own = work is not None and record.order == BackupOrder(at=work.created_at)
+        is_own = work is not None and record.order == _order(work)
         if is_own and _awaiting(view, record.app) is None:
             yield record
 

@@ -87,6 +87,16 @@ async def test_deploy_without_backup_overtakes_waiting_update(shop):
 
 
 @with_shop
+async def test_deploy_cancels_slow_backup_of_update_that_it_overtook(shop):
+    shop.apps.disks.seconds = HOUR
+    waiting = shop.cluster.start(shop.update("web:3"))
+    await asyncio.sleep(5)
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    await waiting
+    assert not shop.apps.disks.running
+
+
+@with_shop
 async def test_deploy_does_not_restart_running_scheduled_backup(shop):
     await shop.apps.schedule(cron="*/5 * * * *")
     shop.apps.write(shop_db="more rows")
