@@ -6,6 +6,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.intents.kinds import Deploy, UpdateImages
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import ServiceStep
 from manager.apps.records.history import History
 from manager.apps.records.version_backups import present_data
 from manager.apps.render.target import Target
@@ -83,15 +84,27 @@ def _needs_backup(view: View, target: Target, plan: DeployPlan) -> bool:
     app, schedule = target.app.name, view.keyed(VolumeSchedule, SCHEDULED)
     is_scheduled = schedule is not None and (not schedule.apps or app in schedule.apps)
     built = target.deploy.built if target.deploy else ()
-    changes = (step.spec_change for step in plan.services if step.spec.name not in built)
+    steps = (step for step in plan.services if step.spec.name not in built)
     return (
         (is_scheduled or target.intent.backup is BackupRule.REQUIRED)
         and not is_review_app(view, app)
-        and any(old and new and _content(old) != _content(new) for old, new in changes)
+        and any(_changes_image(view, app, step) for step in steps)
         and any(
             data_mounts(s.spec) or adopted_volumes(view, s) for s in view.services_of_app(app)
         )
     )
+
+
+def _changes_image(view: View, app: str, step: ServiceStep) -> bool:
+    """A new service, such as a renamed one, counts if it brings a new image to present data."""
+    old, new = step.spec_change
+    if old is not None or new is None:
+        return bool(old and new and _content(old) != _content(new))
+    data, present = set(step.new_storage), (s.spec for s in view.services_of_app(app))
+    images = {
+        _content(spec) for spec in present if data.intersection(data_mounts(spec).values())
+    }
+    return bool(images) and _content(new) not in images
 
 
 def _content(spec: ServiceSpec) -> str:

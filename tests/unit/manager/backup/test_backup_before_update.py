@@ -107,6 +107,18 @@ async def test_deploy_does_not_restart_running_scheduled_backup(shop):
     assert shop.apps.storage.repositories["shop_db"].contents[-1] == "more rows"
 
 
+@pytest.mark.parametrize(("image", "backups"), [("app", 0), ("app:2", 1)])
+def test_renamed_service_with_other_image_on_same_volume_takes_backup(image, backups):
+    @with_shop
+    async def run(shop):
+        project = release("web:1")
+        project["services"]["media"] = {**project["services"].pop("files"), "image": image}
+        assert (await shop.cluster.deploy(project, remove_orphans=True)).succeeded
+        assert len(shop.backups) == backups
+
+    run()
+
+
 @with_shop
 async def test_update_fails_at_once_if_node_of_volume_is_down(shop):
     await shop.apps.set_up(shop.apps.home("shop_db"), is_up=False)
