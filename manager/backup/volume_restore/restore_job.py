@@ -342,14 +342,14 @@ class RestoreJob:
         ):
             run = restore.undo  # that of the volumes which did not have to wait for a deploy
         volumes = () if restore.skip_backup else volumes
-        filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
-        if not filled:
+        present = [volume for volume in volumes if await self._needs_saving(volume)]
+        if not present:
             return []
         saved, began_at = [], tools.clock.now()
         own = None if tools.storages.scheduled() is not None else self._source()
         try:
             async with tools.storages.open(own) as repositories:
-                for volume in filled:
+                for volume in present:
                     await self._step(f"Backing up the present data of {volume.name}")
                     tags = snapshot_tags(
                         self._target(volume), tools.cluster_id, run, BEFORE_RESTORE
@@ -367,6 +367,11 @@ class RestoreJob:
         if not (self._restore.undo and self._restore.has_begun_swapping):  # else it is older
             await self._write(undo=run)
         return [] if any(v.lost_node for v in volumes) else saved  # no release fits a part
+
+    async def _needs_saving(self, volume: RestoredVolume) -> bool:
+        """A rollback's undo must empty a volume again, or the other release's data stays."""
+        use = await self._tools.node_volumes.use(*_place(volume))
+        return use.has_files or (use.exists and self._swap is not None)
 
     def _recording(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
         now = self._tools.clock.now()

@@ -74,6 +74,16 @@ async def test_rollback_restores_release_and_data_and_can_be_undone(shop):
 
 
 @with_shop
+async def test_undo_empties_volume_that_newer_release_had_emptied(shop):
+    await shop.update()
+    shop.apps.write(shop_files="")
+    assert (await shop.roll_back()).succeeded
+    assert shop.apps.content("shop_files") == "photos"
+    assert (await shop.roll_back(version=2)).succeeded
+    assert (shop.state, shop.apps.content("shop_files")) == (NEW, "")
+
+
+@with_shop
 async def test_retried_update_that_was_rolled_back_keeps_first_backup(shop):
     for _ in range(2):
         verdict = await shop.update("crash:2")
