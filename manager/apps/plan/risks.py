@@ -12,7 +12,7 @@ from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.view import View
+from manager.view import View, adopted_volumes
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
@@ -48,8 +48,22 @@ def deploy_risks(
         risks += _shared_with_others(step, writers)
         if old is not None:
             risks += service_risks(view, old, step.spec)
-            risks += _image_change(target, old.spec, step.spec, mounts)
+            risks += _image_change(
+                target, old.spec, step.spec, _kept(view, target, old, mounts)
+            )
     return tuple(risks)
+
+
+def _kept(
+    view: View, target: Target, service: Service, mounts: Mapping[str, Storage]
+) -> Iterator[Storage]:
+    """Yield the data that a rollback does not replace."""
+    restored = target.intent.swap.restored if target.intent.swap else ()
+    anonymous = record.names if (record := adopted_volumes(view, service)) else {}
+    for path, storage in mounts.items():
+        name = storage.source or anonymous.get(path, "")
+        if not any(may_be_same(volume, name) for volume in restored):
+            yield storage
 
 
 def _without_volumes(service: Service, volumes: frozenset[str]) -> Service:
@@ -85,11 +99,9 @@ def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[Ris
 
 
 def _image_change(
-    target: Target, before: ServiceSpec, after: ServiceSpec, mounts: Mapping[str, Storage]
+    target: Target, before: ServiceSpec, after: ServiceSpec, kept: Iterator[Storage]
 ) -> Iterator[RiskyChange]:
     """Warn when existing data would be opened by an older or implicitly updated image."""
-    restored = target.intent.swap.restored if target.intent.swap else ()
-    kept = (s for s in mounts.values() if not any(may_be_same(v, s.source) for v in restored))
     storage = next(kept, None)
     old, new = image_of(before), image_of(after)
     if storage is None or old == new:

@@ -10,14 +10,16 @@ from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.coming_specs import coming_view
 from manager.control.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.apps import DataRollbackRequest
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Delete, Update
+from shoal.model.changes import Create, Delete, Update
 from shoal.model.data_work import BackupRule, DataWork, Stage
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.shoal_labels import JOB_SCHEDULE
 from shoal.model.volume_backups import AppRestore
+from shoal.model.volumes.locations import AnonymousVolumes
 from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import after, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, turn_on_ingress
@@ -71,6 +73,21 @@ async def test_rollback_restores_release_and_data_and_can_be_undone(shop):
     assert verdict.summary.endswith(f"shoal rollback shop 2 --with-data --backup {undo}")
     assert (await shop.roll_back(version=2, backup=undo)).succeeded
     assert (shop.state, shop.starts) == (NEW, {("2", "migrated")})
+
+
+@with_shop
+async def test_rollback_does_not_warn_about_anonymous_volume_that_it_restores(shop):
+    service = shop.cluster.service("web")
+    (task,) = shop.memory.tasks_of_service(service.id)
+    node = shop.memory.node(task.node_id)
+    identity, names = AnonymousVolumes.id_for(service.id), {"/uploads": "a1db"}
+    record = AnonymousVolumes(id=identity, node_id=node.id, hostname=node.name, names=names)
+    await shop.apps.manager.write(Create(record))
+    await shop.apps.disks.put(node.id, "a1db", "photos")
+    await shop.update()
+    assert "Volume shop_web.uploads" in await shop.effects()
+    intent, _ = await shop.handlers.intent("shop", DataRollbackRequest())
+    assert (await shop.cluster.roll_out(replace(intent, confirmed=()), 0)).succeeded
 
 
 @with_shop
