@@ -120,7 +120,8 @@ def lookup_error(
         login = "with the cluster's login" if has_login else "without a login"
         return NotFound(
             f"{registry} denies access to {name} {login}: run `docker login"
-            f" {reference.domain}` and deploy the app again{_helper_failure(error)}"
+            f" {reference.domain}` and deploy the app again, or for an app from git, run"
+            f" `shoal git login`{_helper_failure(error)}"
         )
     if error.status == _NOT_FOUND and reference.tag and not error.is_from_token_service:
         return NotFound(f"{registry} has no tag {reference.tag} of {name}")

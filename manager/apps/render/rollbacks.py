@@ -68,7 +68,8 @@ class KeptSettings:
             if entry.is_removed and secret_name(app, key) in missing:
                 raise InvalidArgument(
                     f"service {short_name(spec)} of {self._version} needs the secret {key},"
-                    f" which was removed: set it again with `shoal secret set {key}`"
+                    f" which was removed: set it again with `shoal secret set {key} --app"
+                    f" {app}`"
                 )
 
     def _tied_entries(

@@ -203,7 +203,8 @@ def _check_not_built_in(before: AppState, after: AppState, spec: ServiceSpec) ->
             raise FailedPrecondition(
                 f"the stored value of {key.name} has failed, and service {short_name(spec)}"
                 " would get it in a build, a mount or a path: correct or confirm it with"
-                f" `shoal env set --no-deploy {key.name}=VALUE`, and deploy again"
+                f" `shoal env set --no-deploy {key.name}=VALUE --app {app_of(spec.labels)}`,"
+                " and deploy again"
             )
 
 
