@@ -75,6 +75,7 @@ class Comparison(Struct, frozen=True):
             image_major=new.version,
             pgdata=new.directory,
             new_place=self.place,
+            is_started=new.is_started,
         )
 
     def _files(self, versions: Versions) -> Place | None:

@@ -42,6 +42,7 @@ class Mismatch(Struct, frozen=True, kw_only=True):
         files_major: the content of `PG_VERSION`, such as `16` or `9.6`.
         pgdata: the data directory in the new container.
         new_place: where `pgdata` is; None if no lasting mount covers it.
+        is_started: its command is the server's. Otherwise it is a script.
     """
 
     service: str
@@ -51,6 +52,7 @@ class Mismatch(Struct, frozen=True, kw_only=True):
     image_major: str
     pgdata: str
     new_place: Place | None
+    is_started: bool
 
 
 class Findings(Struct, frozen=True, kw_only=True):

@@ -1,6 +1,6 @@
 """Plans `shoal deploy --upgrade-data`, and refuses a plain rollback across an upgrade. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -50,7 +50,7 @@ def with_upgrades(
             job = ids.new()
             swap = DataSwap(
                 job=job,
-                bound=tuple(switch.service for switch in switches),
+                bound=_bound(switches, mismatches),
                 retry=UPGRADE_COMMAND,
                 change=lambda later: requesting(later, app, job, switches, now),
             )
@@ -77,13 +77,18 @@ def _upgrades(
     if not switches:
         check_unlocked(view, app)
     mismatches = (*found.mismatches, *found.suspected)
-    for mismatch in (m for m in mismatches if float(m.image_major) > float(m.files_major)):
+    newer = [m for m in mismatches if float(m.image_major) > float(m.files_major)]
+    served = {(m.node_id, m.files) for m in newer if m.is_started}
+    servers = [m for m in newer if m.is_started or (m.node_id, m.files) not in served]
+    for mismatch in servers:
         step = steps[mismatch.service]
-        if obstacle := _volume_obstacle(view, step, mismatch) or _service_obstacle(view, step):
+        obstacle = _volume_obstacle(view, step, mismatch) or _service_obstacle(view, step)
+        if obstacle := obstacle or _sharing_obstacle(mismatch, servers):
             name = short_name(step.spec)
             refusals[name] = f"service {name}: --upgrade-data cannot convert {obstacle}"
         switches.setdefault(mismatch.service, switch_for(view, mismatch, step.spec))
-    for spec in (spec for spec in specs if spec.name not in switches):
+    bound = _bound(switches.values(), mismatches)
+    for spec in (spec for spec in specs if spec.name not in bound):
         container = spec.task_template.container_spec
         for risk in found.risks if container and may_be_postgres(container) else ():
             if risk.service == short_name(spec):
@@ -91,6 +96,25 @@ def _upgrades(
     if refusals:
         raise InvalidArgument.listing(list(refusals.values()))
     return list(switches.values())
+
+
+def _bound(switches: Collection[DataSwitch], found: Sequence[Mismatch]) -> tuple[str, ...]:
+    """Return the switches' services, and the scripts that get the new files with them."""
+    volumes = {(switch.node_id, switch.volume) for switch in switches}
+    scripts = (m for m in found if not m.is_started)
+    sharing = (m.service for m in scripts if (m.node_id, m.files.source) in volumes)
+    return tuple(dict.fromkeys((*(switch.service for switch in switches), *sharing)))
+
+
+def _sharing_obstacle(found: Mismatch, servers: Sequence[Mismatch]) -> str:
+    for other in servers:
+        is_shared = (other.node_id, other.files) == (found.node_id, found.files)
+        if is_shared and other.service != found.service:
+            return (
+                f"{found.files.description}, which service {other.service} may open too: change"
+                " only the server's image in this deploy"
+            )
+    return ""
 
 
 def _volume_obstacle(view: View, step: ServiceStep, found: Mismatch) -> str:

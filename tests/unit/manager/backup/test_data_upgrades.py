@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from manager.api.data_rollback import DataRollbackHandlers
+from manager.apps.plan.databases.switches import kept_copies
 from manager.backup.volume_restore.switch_job import NODE_WAIT
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_holds import users_of
@@ -79,9 +80,9 @@ class Database:
     async def upgrade(self, project=None):
         return await self.cluster.deploy(project or db(17), upgrade_data=True, confirmed=())
 
-    async def roll_back(self):
+    async def roll_back(self, version=1):
         handlers = DataRollbackHandlers(self.apps.manager.backend)
-        intent, _ = await handlers.intent("shop", DataRollbackRequest(version=1))
+        intent, _ = await handlers.intent("shop", DataRollbackRequest(version=version))
         return await self.cluster.roll_out(intent, 0)
 
     async def assert_runs(self, major: str) -> None:
@@ -177,6 +178,26 @@ async def test_refusals_name_the_steps(shop):
     assert "deploy only the primary" in await refused(members(17))
     copies = {"volumes": {"data": {"labels": {COPIES: "2"}}}}
     assert "replicate --off shop_data" in await refused(db(17) | copies)
+
+
+def with_tool(major: int, **server) -> dict:
+    project = db(major, **server)
+    project["services"] |= db(major, key="archive", command=["sh", "-c", "archive"])["services"]
+    return project
+
+
+@with_database
+async def test_only_the_server_converts_a_volume_that_a_script_also_mounts(shop):
+    await shop.cluster.deploy(with_tool(16))
+    unclear = with_tool(17, entrypoint=["/own.sh"])
+    assert "only the server's image" in await refusal(shop.cluster, unclear, upgrade_data=True)
+    assert (await shop.upgrade(with_tool(17))).succeeded
+    assert [kept.switch.service for kept in kept_copies(shop.apps.memory, "shop")] == [
+        "shop_db"
+    ]
+    await shop.assert_runs("17")
+    assert (await shop.roll_back(2)).succeeded
+    await shop.assert_runs("16")
 
 
 @with_database
