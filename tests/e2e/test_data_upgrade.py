@@ -81,6 +81,35 @@ def test_each_of_two_upgrades_can_be_undone_and_redone(shop):
 
 
 @pytest.mark.release
+def test_schema_public_keeps_owner_and_rights_across_version_15(shop):
+    changes = {
+        "untouched": "",
+        "recreated": """DROP SCHEMA public; CREATE SCHEMA public AUTHORIZATION "O'Neil";""",
+        "locked": "DROP SCHEMA public; CREATE SCHEMA public;",
+        "granted": "REVOKE ALL ON SCHEMA public FROM PUBLIC;"
+        " GRANT CREATE ON SCHEMA public TO readers;",
+        "audited": "CREATE TABLE log (); CREATE FUNCTION note() RETURNS event_trigger"
+        " LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.log DEFAULT VALUES; END';"
+        " CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION note();",
+    }
+    rights = (
+        "SELECT current_database(), nspowner::regrole,"
+        " has_schema_privilege('O''Neil', oid, 'USAGE'),"
+        " has_schema_privilege('O''Neil', oid, 'CREATE')"
+        " FROM pg_namespace WHERE nspname = 'public';"
+    )
+    read = "".join(f"\\connect {name}\n{rights}\n" for name in changes)
+    import_postgres(shop.cluster, "m1", "postgres:13")
+    shop.create(13)
+    for name, change in (*changes.items(), ("dropped", "DROP SCHEMA public;")):
+        shop.sql(f"CREATE DATABASE {name};\n\\connect {name}\n{change}")
+    before = shop.sql(read)
+    shop.declare(17)
+    shop.shoal(*UPGRADE)
+    assert (shop.major, shop.sql(read)) == (17, before)
+
+
+@pytest.mark.release
 def test_failed_upgrades_leave_old_version_running(shop):
     import_postgres(shop.cluster, "m1", "postgres:13")
     content = shop.create(13)

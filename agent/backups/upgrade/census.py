@@ -12,6 +12,8 @@ from shoal.model.errors import FailedPrecondition
 
 _SHOWN = 5
 _PASSWORD = "the password of role"  # noqa: S105 - the name of a fact
+_OWNER = "the owner of schema public in"
+_RIGHTS = "the rights of all roles on schema public in"
 _ADVICE = {
     "the encoding and locale of database": "set the old ones in POSTGRES_INITDB_ARGS",
     "POSTGRES_USER": "change it in a later deploy",
@@ -79,20 +81,31 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind IN ('r', 'S', 'v', 'm') AND nspname !~ '^pg_' AND nspname <> 'information_schema'
 AND NOT EXISTS (SELECT FROM pg_depend
     WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e') \gexec
-SELECT json_build_array('open schema', current_database(), '') FROM pg_namespace
-WHERE nspname = 'public' AND has_schema_privilege('public', oid, 'CREATE');
+SELECT json_build_array('the owner of schema public in', current_database(),
+    pg_get_userbyid(nspowner)) FROM pg_namespace WHERE nspname = 'public';
+SELECT json_build_array('the rights of all roles on schema public in', current_database(),
+    (SELECT coalesce(string_agg(privilege, ', '), 'none')
+    FROM unnest(ARRAY['CREATE', 'USAGE']) privilege
+    WHERE has_schema_privilege('public', n.oid, privilege)))
+FROM pg_namespace n WHERE nspname = 'public';
 END
 """
 
 CENSUS = _SESSIONS + _CENSUS
 
-# Before PostgreSQL 15 every role may create tables in `public`. A dump omits that default.
-OPEN_SCHEMAS = rf"""{_SESSIONS}
-in_each_database -v names="$SHOAL_DATABASES" <<'END'
-SELECT 'GRANT CREATE ON SCHEMA public TO PUBLIC'
-WHERE :'names'::jsonb ? current_database()::text \gexec
+# PostgreSQL 15 changed the default owner and rights of `public`, and an earlier dump has
+# neither the owner nor the old defaults. As a replica, the session fires no event trigger.
+_PUBLIC_SCHEMAS = r"""
+in_each_database -v schemas="$SHOAL_SCHEMAS" <<'END'
+SET session_replication_role = replica;
+SELECT format('ALTER SCHEMA public OWNER TO %I', old ->> 0),
+    'REVOKE ALL ON SCHEMA public FROM PUBLIC',
+    'GRANT ' || nullif(old ->> 1, 'none') || ' ON SCHEMA public TO PUBLIC'
+FROM jsonb_extract_path(:'schemas', current_database()::text) old WHERE old IS NOT NULL \gexec
 END
 """
+
+PUBLIC_SCHEMAS = _SESSIONS + _PUBLIC_SCHEMAS
 
 Census = Mapping[tuple[str, str], str]
 """Values by the kind and name of what they describe."""
@@ -106,9 +119,11 @@ def parse_census(output: bytes) -> Census:
     return {(kind, name): value for kind, name, value in facts}
 
 
-def open_schemas(census: Census) -> str:
-    """Return `$SHOAL_DATABASES` for `OPEN_SCHEMAS`."""
-    return msgspec.json.encode([n for kind, n in census if kind == "open schema"]).decode()
+def public_schemas(census: Census) -> str:
+    """Return `$SHOAL_SCHEMAS` for `PUBLIC_SCHEMAS`."""
+    databases = (name for kind, name in census if kind == _OWNER)
+    schemas = {name: (census[_OWNER, name], census[_RIGHTS, name]) for name in databases}
+    return msgspec.json.encode(schemas).decode()
 
 
 def summary(census: Census) -> str:

@@ -119,8 +119,8 @@ class Conversion:
                 title = f"loading the dump into {self._new}"
                 load = self._script(server, title, POSTGRES.load, **env)
                 await load.write(self._dumped())
-                env = {"SHOAL_DATABASES": census.open_schemas(before)}
-                await self._script(server, title, census.OPEN_SCHEMAS, **env).run()
+                env = {"SHOAL_SCHEMAS": census.public_schemas(before)}
+                await self._script(server, title, census.PUBLIC_SCHEMAS, **env).run()
         except FailedPrecondition as error:
             if has_started:
                 raise
