@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,12 @@ def test_update_moves_only_the_followed_tag_of_an_old_app(
         eventually(
             lambda: node.call("m1", "/nodes"),
             lambda nodes: nodes and nodes[0]["Status"]["State"] == "ready",
+        )
+        # The store says "ready" also before the new agent has reported its capabilities.
+        dry_run = (*node.shoal, "-H", node.hosts["m1"]["docker_host"], "update", "--dry-run")
+        eventually(
+            lambda: subprocess.run([*dry_run, "wiki"], capture_output=True, check=False),
+            lambda done: b"upgrade m1" not in done.stderr,
         )
 
         assert "wiki is up to date in web" in wiki.shoal("update wiki")
