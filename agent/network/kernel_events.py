@@ -63,21 +63,10 @@ class KernelEvents:
         `known` are the links as we left them. Events from the normal operation of containers
         and bridges do not count.
         """
-        messages = self._route.drain()
-        if messages is None:
-            self._routes_changed = True
-            return True
+        messages = self.drain_links(known)
         if not messages:
-            return False
-        devices = {
-            link.index: link
-            for name, link in known.items()
-            if not self._names.is_veth(name) and self._names.owns(name, link.alias)
-        }
-        ours = {None, *devices}
-        self._routes_changed |= any(
-            routed_link(event) not in ours or self._may_change_mtu(event) for event in messages
-        )
+            return messages is None
+        devices = self._devices(known)
         # A link goes down before it is deleted, as every container's does when it stops.
         deleted = {rt.link_index(event) for event in messages if _deletes_link(event)}
         return any(
@@ -86,8 +75,28 @@ class KernelEvents:
             if event.kind != fmt.NEWLINK or rt.link_index(event) not in deleted
         )
 
+    def drain_links(self, known: Mapping[str, rt.Link]) -> list[Message] | None:
+        """Take the link events, and note others' changes of routes; None if some were lost."""
+        messages = self._route.drain()
+        if messages is None:
+            self._routes_changed = True
+        elif messages and not self._routes_changed:
+            ours = {None, *self._devices(known)}
+            self._routes_changed = any(
+                routed_link(event) not in ours or self._may_change_mtu(event)
+                for event in messages
+            )
+        return messages
+
+    def _devices(self, known: Mapping[str, rt.Link]) -> dict[int, rt.Link]:
+        return {
+            link.index: link
+            for name, link in known.items()
+            if not self._names.is_veth(name) and self._names.owns(name, link.alias)
+        }
+
     def routes_changed(self) -> bool:
-        """Whether others' routes, addresses or links changed; set by `links_changed`."""
+        """Whether others' routes, addresses or links changed; set by `drain_links`."""
         changed, self._routes_changed = self._routes_changed, False
         return changed
 
@@ -97,6 +106,8 @@ class KernelEvents:
             _, prefix_length, *_ = fmt.ROUTE.unpack_from(message.body)
             return not prefix_length
         if message.kind in (fmt.NEWLINK, fmt.DELLINK):
+            if self._names.is_veth(rt.link_name(message)):
+                return False
             link = rt.parse_link(message)
             return not self._names.owns(link.name, link.alias)
         return False

@@ -416,7 +416,7 @@ class NetworkReconciler:
         """Ignore link events caused by the block, but repair earlier external changes."""
         changed_by_others = self._events.links_changed(self._links)
         yield
-        self._events.links_changed(self._links)
+        self._events.drain_links(self._links)
         if changed_by_others:
             self._apply()
 

@@ -81,10 +81,13 @@ def text(kind: int, value: str) -> bytes:
     return attribute(kind, value.encode() + b"\0")
 
 
-def attributes(body: bytes, offset: int) -> dict[int, bytes]:
-    """Decode the attributes from `offset` on: value by type, without the flag for nesting."""
+def attributes(body: bytes, offset: int, until: int | None = None) -> dict[int, bytes]:
+    """Decode the attributes from `offset` on: value by type, without the flag for nesting.
+
+    Decoding ends after the attribute of the type `until`.
+    """
     found: dict[int, bytes] = {}
-    while offset + 4 <= len(body):
+    while offset + 4 <= len(body) and until not in found:
         length, kind = _ATTRIBUTE.unpack_from(body, offset)
         if length < 4:
             break

@@ -159,6 +159,11 @@ def parse_link(message: Message) -> Link:
     )
 
 
+def link_name(message: Message) -> str:
+    """Read only the name of a link, which is the first of about 70 attributes."""
+    return attributes(message.body, LINK.size, until=3).get(3, b"").rstrip(b"\0").decode()
+
+
 def parse_address(message: Message) -> Address:
     _, length, _, _, index = ADDRESS.unpack_from(message.body)
     found = attributes(message.body, ADDRESS.size)
