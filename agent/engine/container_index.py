@@ -17,6 +17,7 @@ class Registry:
         self._rng = rng
         self._containers: dict[str, Container] = {}
         self._names: dict[str, str] = {}
+        self._of_tasks: dict[str, dict[str, Container]] = {}
 
     def __iter__(self) -> Iterator[Container]:
         return iter(list(self._containers.values()))
@@ -27,6 +28,10 @@ class Registry:
     def get(self, container_id: str) -> Container | None:
         """Return the container with this full id."""
         return self._containers.get(container_id)
+
+    def of_task(self, task: str) -> Container | None:
+        """Return the container whose owner is this task."""
+        return next(iter(self._of_tasks.get(task, {}).values()), None)
 
     def name_of(self, container_id: str) -> str:
         """Return the name of the container with this full id; empty if there is none."""
@@ -93,10 +98,15 @@ class Registry:
         """Add a container, whose name is already reserved."""
         self._names[container.record.name] = container.id
         self._containers[container.id] = container
+        if owner := container.record.owner:
+            self._of_tasks.setdefault(owner, {})[container.id] = container
 
     def drop(self, container: Container) -> None:
         """Remove a container and free its name."""
         self._containers.pop(container.id, None)
+        siblings = self._of_tasks.get(container.record.owner, {})
+        if siblings.pop(container.id, None) and not siblings:
+            del self._of_tasks[container.record.owner]
         self.release(container.record.name, container.id)
 
     def _generated_name(self) -> str:

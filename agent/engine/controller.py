@@ -343,10 +343,7 @@ class EngineController:
         )
 
     def find_container(self) -> Container | None:
-        for container in self._engine.registry:
-            if container.record.owner == self._task.id:
-                return container
-        return None
+        return self._engine.registry.of_task(self._task.id)
 
     def _existing_container(self) -> Container:
         container = self.find_container()

@@ -112,9 +112,8 @@ class Owners:
     async def _container_of(self, task: str) -> Container:
         while True:
             with self._engine.events.subscribe() as events:
-                for container in self._registry:
-                    if container.record.owner == task:
-                        return container
+                if (container := self._registry.of_task(task)) is not None:
+                    return container
                 async for event in events:
                     if (event.type, event.action) == ("container", "create"):
                         break

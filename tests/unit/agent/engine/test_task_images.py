@@ -1,5 +1,6 @@
 """A task's image is used, pulled, or rejected with a task error."""
 
+import random
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -9,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
+from agent.engine.container_index import Registry
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
 from agent.engine.slow_starts import SlowStarts
@@ -68,7 +70,7 @@ class Created:
     """An engine without containers."""
 
     def __init__(self) -> None:
-        self.registry: tuple[()] = ()
+        self.registry = Registry(random.Random(0))
         self.run_directory = Path("/run/shoal")
         self.images: list[str] = []
 
