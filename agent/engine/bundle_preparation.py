@@ -143,7 +143,7 @@ class BundlePreparer:
         await asyncio.to_thread(_unmount, container)
         if container.record.remote_mounts:
             await self.plugin_mounts.release(container)
-        else:
+        elif container.record.mounts or container.damage:  # a damaged record may lack some
             await asyncio.to_thread(self.prepared_mounts.unmount, container)
         await self.volumes.unmount(container.record)
 

@@ -227,7 +227,7 @@ class ContainerCreator:
 
 def config_of(request: ContainerCreate) -> ContainerConfig:
     """Extract the `ContainerConfig` fields from a create request."""
-    names = [field.name for field in msgspec.structs.fields(ContainerConfig)]
+    names = ContainerConfig.__struct_fields__
     return ContainerConfig(**{name: getattr(request, name) for name in names})
 
 

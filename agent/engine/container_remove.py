@@ -53,7 +53,7 @@ class ContainerRemover:
             await self._images.release(owner)
         container.removed = True
         self._registry.drop(container)
-        if volumes:
+        if volumes and record.mounts:
             await asyncio.to_thread(self._remove_volumes, container)
             for mount in container.record.plugin_mounts:
                 await self._plugins.mounts.remove_anonymous(mount.name, self.users_of)

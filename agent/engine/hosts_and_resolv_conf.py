@@ -52,9 +52,10 @@ def _update(directory: Path, texts: Mapping[str, str]) -> None:
 
 
 def _write(file: Path, text: str) -> None:
-    file.write_text(text)
+    content = text.encode()
+    file.write_bytes(content)
     file.chmod(0o644)
-    _digest_file(file).write_text(_digest(text.encode()))
+    _digest_file(file).write_bytes(_digest(content).encode())
 
 
 def _last_digest(file: Path) -> str:

@@ -10,7 +10,6 @@ import errno
 import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 
 from agent.network.desired_state import GWBRIDGE, Interface
 from agent.network.ipam import link_local_of
@@ -23,8 +22,8 @@ from shoal.model.errors import InvalidArgument
 
 _LOOPBACK = 1
 _RELEASE_CHECKS, _RELEASE_CHECK_SECONDS = 200, 0.01
-_SYS = Path("/proc/sys")
-_IPV6 = _SYS / "net/ipv6/conf"
+_SYS = "/proc/sys"
+_IPV4, _IPV6 = f"{_SYS}/net/ipv4/conf", f"{_SYS}/net/ipv6/conf"
 
 
 class ContainerNamespaces:
@@ -38,8 +37,9 @@ class ContainerNamespaces:
         with new_namespace() as descriptor:
             self._held[container] = descriptor
             container_channel = Channel()
-            if _IPV6.exists():  # no automatic addresses; loopback keeps ::1
-                (_IPV6 / "default/disable_ipv6").write_text("1")
+            with contextlib.suppress(FileNotFoundError):  # the kernel has no IPv6
+                # No automatic addresses; loopback keeps ::1.
+                _write_sysctl(f"{_IPV6}/default/disable_ipv6", "1")
         try:
             container_channel.apply([link_requests.set_link("lo", _LOOPBACK)])
         except BaseException:
@@ -187,7 +187,7 @@ def _answer_arp_for_local_routes(netns: int, interface: Interface) -> None:
         return
     with in_namespace(netns):
         for name in ("all", interface.name):
-            (_SYS / "net/ipv4/conf" / name / "arp_ignore").write_text("0")
+            _write_sysctl(f"{_IPV4}/{name}/arp_ignore", "0")
 
 
 def _add_child_device(
@@ -220,8 +220,8 @@ def _enable_ipv6(netns: int, interfaces: Sequence[str]) -> None:
     with in_namespace(netns):
         for name in interfaces:
             for setting, value in (("addr_gen_mode", "1"), ("accept_ra", "0")):
-                (_IPV6 / name / setting).write_text(value)
-            (_IPV6 / name / "disable_ipv6").write_text("0")
+                _write_sysctl(f"{_IPV6}/{name}/{setting}", value)
+            _write_sysctl(f"{_IPV6}/{name}/disable_ipv6", "0")
 
 
 def _announce_addresses(netns: int, interface: Interface) -> None:
@@ -230,9 +230,9 @@ def _announce_addresses(netns: int, interface: Interface) -> None:
     Otherwise switches and neighbours keep sending to the host that had the address before.
     """
     with in_namespace(netns):
-        (_SYS / "net/ipv4/conf" / interface.name / "arp_notify").write_text("1")
+        _write_sysctl(f"{_IPV4}/{interface.name}/arp_notify", "1")
         if interface.ipv6:
-            (_IPV6 / interface.name / "ndisc_notify").write_text("1")
+            _write_sysctl(f"{_IPV6}/{interface.name}/ndisc_notify", "1")
 
 
 def _set_sysctls(netns: int, interface: Interface) -> None:
@@ -241,11 +241,20 @@ def _set_sysctls(netns: int, interface: Interface) -> None:
             name, _, value = sysctl.partition("=")
             words = (interface.name if word == "IFNAME" else word for word in name.split("."))
             try:
-                _SYS.joinpath(*words).write_text(value)
+                _write_sysctl(os.path.join(_SYS, *words), value)
             except OSError as error:
                 raise InvalidArgument(
                     f"failed to set sysctl {sysctl} of {interface.name}: {error.strerror}"
                 ) from error
+
+
+def _write_sysctl(path: str, value: str) -> None:
+    """Unlike a file object, this takes only three system calls."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.write(descriptor, value.encode())
+    finally:
+        os.close(descriptor)
 
 
 @contextlib.contextmanager

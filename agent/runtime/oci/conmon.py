@@ -213,10 +213,18 @@ def _common(
 def prepare(directory: Path) -> None:
     """Create the directory, without files from an earlier run of the same container."""
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for name in LEFTOVERS:
-        (directory / name).unlink(missing_ok=True)
-    shutil.rmtree(directory / EXITS, ignore_errors=True)
+    remove_leftovers(directory, EXITS)
     (directory / EXITS).mkdir()
+
+
+def remove_leftovers(directory: Path, subdirectory: str) -> None:
+    """Remove the files of conmon's last run, and a subdirectory."""
+    with contextlib.suppress(FileNotFoundError):
+        for name in os.listdir(directory):
+            if name in LEFTOVERS:
+                (directory / name).unlink(missing_ok=True)
+            elif name == subdirectory:
+                shutil.rmtree(directory / name, ignore_errors=True)
 
 
 def read_pid(directory: Path) -> int:

@@ -211,9 +211,7 @@ class OciRuntime(TaskOwner):
             await self._force_delete(tracked)
         tracked.close()
         self._containers.pop(container, None)
-        for name in conmon.LEFTOVERS:
-            (tracked.directory / name).unlink(missing_ok=True)
-        shutil.rmtree(tracked.directory / "exec", ignore_errors=True)
+        conmon.remove_leftovers(tracked.directory, "exec")
 
     async def adopt(self, bundle: Bundle) -> AdoptedContainer | None:
         if bundle.id in self._containers:
