@@ -47,6 +47,14 @@ jobs:
       - *checkout
       - run: .github/in-debian ./scripts/test --release ${{ matrix.part }}
 
+  cpu-time:
+    if: *is-release-run
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - *checkout
+      - run: .github/in-debian sh -c './scripts/install --dev && scripts/bench regression'
+
   traefik:
     if: *is-release-run
     runs-on: ubuntu-24.04
@@ -72,7 +80,7 @@ jobs:
 
   packages:
     if: github.ref_type == 'tag'
-    needs: [check, test, release, traefik, audit]
+    needs: [check, test, release, cpu-time, traefik, audit]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:

@@ -1,135 +1,206 @@
-"""Measure the Engine API's cluster routes: service creates per second, list latency.
+"""Measure the Engine API's cluster routes.
+
+writes   create services with 1 and 8 clients, and delete them by ID with 8
+pending  the time from the create of a service until all its tasks are pending
+lists    the latency of lists with 1 and 16 clients
 
 The client is a separate process. A bare aiohttp server sends the same responses in the same
-run, alternating with Shoal, so that a busy machine slows down both. `--swarm` adds a real
-Docker Swarm, and `--commit` an earlier Shoal. Creates are also compared with a bare server that
-writes each body to etcd.
+run, alternating with Shoal, so that a busy machine slows down both. Creates are also compared
+with a bare server that writes each body to etcd.
 """
 
 import json
-import os
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
-from statistics import median
 from typing import Any
+from urllib.parse import quote
 
-from scripts.benchmarks.host import Host, one_host, sandbox, wait_until
+from scripts.benchmarks.comparison import (
+    SHOAL,
+    Figures,
+    Others,
+    Rounds,
+    by_host,
+    compared_hosts,
+    summary,
+    take_turns,
+)
+from scripts.benchmarks.host import Host, wait_until
 from tests.contract.conftest import running_etcd
-from tests.e2e.cluster import Cluster
-from tests.e2e.docker_swarm import UNPACKED, docker_swarm
-from tests.upgrade.versions import earlier
 
 HERE = Path(__file__).parent
 IMAGE = "demo/sleep:1"
-ROUNDS = 9
+PARTS = ("writes", "pending", "lists")
 UNSCHEDULABLE = {"Constraints": ["node.labels.nowhere==true"]}
 """Tasks stay pending, so that only the API is measured and no containers."""
+_SPEC = {
+    "Name": "WORD",
+    "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}},
+    "Mode": {"Replicated": {"Replicas": 0}},
+}
+_DELETERS = 8
+_SETTLE_SECONDS = 0.2  # for the work that follows a response
+_POLL_SECONDS = 0.01
 
 
 def api(
-    services: int, tasks: int, seconds: float, commits: Sequence[str], *, with_swarm: bool
+    parts: Sequence[str], services: int, tasks: int, rounds: int, seconds: float, others: Others
 ) -> dict[str, Any]:
-    """Measure lists with 1 and 16 clients, then creates with 1 and 8."""
-    with ExitStack() as stack:
-        hosts = {"shoal": stack.enter_context(one_host())}
-        if with_swarm:
-            hosts["swarm"] = stack.enter_context(swarm_host())
-        for commit in commits:
-            python = stack.enter_context(earlier(commit)).python
-            [hosts[commit]] = stack.enter_context(sandbox(1, 0, str(python)))
-        sockets = {name: host.socket for name, host in hosts.items()}
-        for host in hosts.values():
-            _fill(host, services, tasks)
-        found: dict[str, Any] = {"services": services, "tasks": tasks}
-        for path in ("/services", "/tasks", "/nodes"):
-            with _bare_server(hosts["shoal"].ask("GET", path)) as sockets["bare"]:
-                for clients in (1, 16):
-                    result = _compare(sockets, seconds, clients, "GET", path)
-                    found[f"{path[1:]}_{clients}"] = result
-        for host in hosts.values():
-            host.ask("DELETE", "/services/waiting")
-        spec = {
-            "Name": "n-NUMBER",
-            "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}},
-            "Mode": {"Replicated": {"Replicas": 0}},
-        }
-        created = {"ID": "0" * 25, "Warnings": None}
-        with (
-            tempfile.TemporaryDirectory(dir="/var/tmp") as on_disk,
-            running_etcd(Path(on_disk)),
-            _bare_server(created, on_disk) as sockets["bare_etcd"],
-            _bare_server(created) as sockets["bare"],
-        ):
-            for clients in (1, 8):
-                result = _compare(
-                    sockets, seconds, clients, "POST", "/services/create", json.dumps(spec)
-                )
-                found[f"create_{clients}"] = result
+    """Measure the parts. Each list is requested for `seconds`, in all rounds together."""
+    found: dict[str, Any] = {"services": services, "tasks": tasks, **others.versions()}
+    with compared_hosts(others) as hosts:
+        if "writes" in parts:
+            found |= _writes(hosts, services, rounds)
+        if "pending" in parts:
+            results = by_host(hosts, rounds, partial(_pending_round, tasks))
+            found["pending"] = summary(results, "seconds")
+        if "lists" in parts:
+            for host in hosts.values():
+                _create_pending(host, tasks)
+                _create(host.socket, services - 1, clients=8)
+            found |= _lists(hosts, rounds, seconds)
     return found
 
 
-@contextmanager
-def swarm_host() -> Iterator[Host]:
-    """Run the tests' Docker Engine as a Swarm of one host."""
-    if not UNPACKED.is_dir():
-        raise SystemExit("Docker Engine not found; run ./scripts/install --tests to unpack it")
-    cluster = Cluster(f"d{os.getpid() % 100000}")
-    try:
-        cluster.up(1, 0, "--bare")
-        with docker_swarm(cluster) as swarm:
-            yield Host(swarm.hosts["m1"])
-    finally:
-        cluster.sandbox("down")
+def _writes(hosts: Mapping[str, Host], services: int, rounds: int) -> dict[str, Any]:
+    created = {"ID": "0" * 25, "Warnings": None}
+    with (
+        tempfile.TemporaryDirectory(dir="/var/tmp") as on_disk,
+        running_etcd(Path(on_disk)),
+        _bare_server(created, on_disk) as bare_etcd,
+        _bare_server(created) as bare,
+    ):
+        servers = {"bare": bare, "bare_etcd": bare_etcd}
 
+        def measure(clients: int, name: str) -> Figures:
+            if name in hosts:
+                return write_round(hosts[name], services, clients)
+            return _prefixed("create", _create(servers[name], services, clients))
 
-def _fill(host: Host, services: int, tasks: int) -> None:
-    template = {"ContainerSpec": {"Image": IMAGE}, "Placement": UNSCHEDULABLE}
-    host.create("waiting", tasks, IMAGE, TaskTemplate=template)
-    for number in range(services - 1):
-        host.create(f"s{number}", 0, IMAGE)
-    wait_until(lambda: len(host.ask("GET", "/tasks")) == tasks, f"{tasks} tasks")
-
-
-def _compare(
-    sockets: Mapping[str, str], seconds: float, clients: int, *asked: str
-) -> dict[str, Any]:
-    """Return medians of several rounds. A ratio is above 1 if Shoal is slower.
-
-    Ratios are taken within each round, since a machine's speed drifts within seconds.
-    """
-    rounds = [
-        {name: _measure(at, seconds / ROUNDS, clients, *asked) for name, at in sockets.items()}
-        for _ in range(ROUNDS)
-    ]
-    rate, p50 = (
-        {name: median(sample[name][figure] for sample in rounds) for name in sockets}
-        for figure in ("a_second", "p50_ms")
-    )
-
-    def ratio(to: str) -> float:
-        if asked[0] == "POST":
-            ratios = [sample[to]["a_second"] / sample["shoal"]["a_second"] for sample in rounds]
-        else:
-            ratios = [sample["shoal"]["p50_ms"] / sample[to]["p50_ms"] for sample in rounds]
-        return round(median(ratios), 2)
-
+        one, eight = (
+            take_turns([*hosts, *servers], rounds, partial(measure, clients))
+            for clients in (1, 8)
+        )
     return {
-        "a_second": round(rate["shoal"], 1),
-        "p50_ms": round(p50["shoal"], 3),
-        "bare_p50_ms": round(p50["bare"], 3),
-        "ratio": ratio("bare"),
-        **{f"ratio_to_{to}": ratio(to) for to in sockets if to not in ("shoal", "bare")},
+        "create_1": summary(_select(one, "create"), "seconds"),
+        "create_8": summary(_select(eight, "create"), "seconds"),
+        f"delete_{_DELETERS}": summary(_select(one + eight, "delete"), "seconds"),
     }
 
 
-def _measure(socket: str, seconds: float, clients: int, *asked: str) -> dict[str, float]:
-    words = [sys.executable, str(HERE / "http_client.py"), socket, str(seconds), str(clients)]
-    result = subprocess.run([*words, *asked], check=True, stdout=subprocess.PIPE).stdout
-    found: dict[str, float] = json.loads(result)
+def write_round(host: Host, services: int, creators: int) -> Figures:
+    """Create services on an empty cluster, and delete them again.
+
+    `create_cpu_ms` and `delete_cpu_ms` are the daemons' processor time for each write.
+    """
+    with _processor_ms(host, services) as create:
+        create |= _create(host.socket, services, creators)
+    ids = [service["ID"] for service in host.ask("GET", "/services")]
+    if len(ids) != services:
+        raise SystemExit(f"{services} services were created, but {len(ids)} are listed")
+    with _processor_ms(host, services) as delete:
+        delete |= _request(host.socket, ids, _DELETERS, "DELETE", "/services/WORD")
+    wait_until(lambda: not host.ask("GET", "/services"), "no service left")
+    return _prefixed("create", create) | _prefixed("delete", delete)
+
+
+@contextmanager
+def _processor_ms(host: Host, writes: int) -> Iterator[Figures]:
+    """Yield figures that get `cpu_ms` at the end."""
+    figures: Figures = {}
+    before = sum(host.processor_seconds().values())
+    yield figures
+    time.sleep(_SETTLE_SECONDS)
+    figures["cpu_ms"] = (sum(host.processor_seconds().values()) - before) * 1000 / writes
+
+
+def _prefixed(prefix: str, figures: Figures) -> Figures:
+    return {f"{prefix}_{name}": value for name, value in figures.items()}
+
+
+def _select(rounds: Rounds, prefix: str) -> Rounds:
+    """Return the figures with this prefix, without it, of the hosts that have them."""
+    return [
+        {
+            host: {
+                name.removeprefix(f"{prefix}_"): value
+                for name, value in figures.items()
+                if name.startswith(prefix)
+            }
+            for host, figures in result.items()
+            if f"{prefix}_seconds" in figures
+        }
+        for result in rounds
+    ]
+
+
+def _create(socket: str, services: int, clients: int) -> Figures:
+    names = [f"s{number}" for number in range(services)]
+    return _request(socket, names, clients, "POST", "/services/create", json.dumps(_SPEC))
+
+
+def _pending_round(tasks: int, host: Host) -> Figures:
+    time.sleep(_SETTLE_SECONDS)
+    seconds = _create_pending(host, tasks)
+    time.sleep(_SETTLE_SECONDS)
+    host.ask("DELETE", "/services/waiting")
+    wait_until(lambda: not host.ask("GET", "/tasks"), "no task left", pause=_SETTLE_SECONDS)
+    return {"seconds": seconds}
+
+
+def _create_pending(host: Host, tasks: int) -> float:
+    """Return the seconds until all tasks of a new service are pending.
+
+    A list of all tasks takes Swarm several times as long as Shoal. So only the last slot is
+    polled, and the list that confirms the other slots does not count.
+    """
+
+    def pending(query: str = "") -> int:
+        listed = host.ask("GET", f"/tasks{query}")
+        return sum(task["Status"]["State"] == "pending" for task in listed)
+
+    last_slot = "?filters=" + quote(json.dumps({"name": {f"waiting.{tasks}.": True}}))
+    template = {"ContainerSpec": {"Image": IMAGE}, "Placement": UNSCHEDULABLE}
+    began = ended = time.monotonic()
+
+    def are_all_pending() -> bool:
+        nonlocal ended
+        is_last_pending = pending(last_slot) == 1
+        ended = time.monotonic()
+        return is_last_pending and pending() == tasks
+
+    host.create("waiting", tasks, IMAGE, TaskTemplate=template)
+    wait_until(are_all_pending, f"{tasks} pending tasks", pause=_POLL_SECONDS)
+    return ended - began
+
+
+def _lists(hosts: Mapping[str, Host], rounds: int, seconds: float) -> dict[str, Any]:
+    sockets = {name: host.socket for name, host in hosts.items()}
+
+    def measure(clients: int, path: str, name: str) -> Figures:
+        return _request(sockets[name], seconds / rounds, clients, "GET", path)
+
+    found = {}
+    for path in ("/services", "/tasks", "/nodes"):
+        with _bare_server(hosts[SHOAL].ask("GET", path)) as sockets["bare"]:
+            for clients in (1, 16):
+                results = take_turns(list(sockets), rounds, partial(measure, clients, path))
+                found[f"{path[1:]}_{clients}"] = summary(results, "p50_ms")
+    return found
+
+
+def _request(socket: str, limit: float | list[str], clients: int, *asked: str) -> Figures:
+    """Send requests for `limit` seconds, or one for each of its words."""
+    seconds, words = ("-", limit) if isinstance(limit, list) else (str(limit), [])
+    command = [sys.executable, str(HERE / "http_client.py"), socket, seconds, str(clients)]
+    output = subprocess.check_output([*command, *asked], input=" ".join(words), text=True)
+    found: Figures = json.loads(output)
     return found
 
 

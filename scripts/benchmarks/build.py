@@ -8,7 +8,7 @@ tar on the same files and file system: `tar -cf FILE` plus `tar -xf FILE`.
 `buildx` has the builds of `buildx build`. Their floor is the client's own processor time: it
 starts, connects and lists every file, whichever builder it talks to.
 
-`buildkit` has the same builds of buildx with the BuildKit of Debian's Docker Engine, whose own
+`buildkit` has the same builds of buildx with the BuildKit of Docker Engine, whose own
 processor time is not measured. A ratio to it is below 1 if Shoal is faster.
 """
 
@@ -21,13 +21,22 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.api import swarm_host
-from scripts.benchmarks.host import ROOT, Host, load_images, one_host
+from scripts.benchmarks.comparison import (
+    SHOAL,
+    SWARM,
+    Figures,
+    Others,
+    Rounds,
+    compared_hosts,
+    medians,
+    take_turns,
+)
+from scripts.benchmarks.host import ROOT, Host
 from scripts.benchmarks.processor_time import processor_seconds
 from shoal.cli.build.services import build_services
 from shoal.cli.client.api import Client
@@ -58,6 +67,9 @@ class _Seconds(NamedTuple):
     client: float
     agent: float
 
+    def figures(self) -> Figures:
+        return {name: round(seconds, 3) for name, seconds in self._asdict().items()}
+
 
 class _Builder(NamedTuple):
     """A command that works on a context, and the agent that it talks to."""
@@ -82,9 +94,10 @@ def build(files: int, first_files: int, rounds: int) -> dict[str, Any]:
     buildx = shutil.which("docker-buildx", path=os.pathsep.join(_PLACES))
     if buildx is None:
         raise SystemExit(f"docker-buildx is neither in {' nor in '.join(_PLACES)}")
-    found: dict[str, Any] = {"files": files, "first_files": first_files}
-    with one_host() as host, swarm_host() as docker, tempfile.TemporaryDirectory() as directory:
-        load_images(docker, ["demo-sleep-1"])
+    others = Others(has_swarm=True)
+    found: dict[str, Any] = {"files": files, "first_files": first_files, **others.versions()}
+    with compared_hosts(others) as hosts, tempfile.TemporaryDirectory() as directory:
+        host, docker = hosts[SHOAL], hosts[SWARM]
         agent = host.pids()["agent"]
         builders = {
             "deploy": _Builder(partial(_deploy_build, host), agent),
@@ -92,21 +105,17 @@ def build(files: int, first_files: int, rounds: int) -> dict[str, Any]:
             "buildkit": _Builder(partial(_buildx_build, buildx, docker)),
         }
         for name, dockerfile in _DOCKERFILES.items():
-            found[name] = results = {}
-            for client, builder in builders.items():
-                context = _write_context(Path(directory, f"{name}_{client}"), dockerfile, files)
-                results[client] = _rebuilds(builder, context, rounds)
-            for client in ("deploy", "buildx"):
-                own, other = (results[c]["one_change_seconds"] for c in (client, "buildkit"))
-                results[client]["one_change_to_buildkit"] = round(
-                    own["wall"] / other["wall"], 2
-                )
+            contexts = {
+                client: _write_context(Path(directory, f"{name}_{client}"), dockerfile, files)
+                for client in builders
+            }
+            found[name] = _rebuilds(builders, contexts, rounds)
         for name, dockerfile in _DOCKERFILES.items():
             context = _write_context(Path(directory, f"first_{name}"), dockerfile, first_files)
             found[name]["deploy"] |= _first_build(builders["deploy"], context)
             os.sync()
             first = builders["buildkit"].measure(context)
-            found[name]["buildkit"]["first_seconds"] = _medians([first])
+            found[name]["buildkit"]["first_seconds"] = first.figures()
     return found
 
 
@@ -123,16 +132,34 @@ def _write_context(context: Path, dockerfile: str, files: int) -> Path:
     return context
 
 
-def _rebuilds(builder: _Builder, context: Path, rounds: int) -> dict[str, Any]:
+def _rebuilds(
+    builders: Mapping[str, _Builder], contexts: Mapping[str, Path], rounds: int
+) -> dict[str, Any]:
     """Return the medians of fully cached builds, and of builds after a change of one line."""
-    builder.run(context)
+
+    def cached(client: str) -> Figures:
+        return builders[client].measure(contexts[client]).figures()
+
+    def one_change(client: str) -> Figures:
+        (contexts[client] / "src" / "main.js").write_text(f"id = '{os.urandom(8).hex()}'\n")
+        return cached(client)
+
+    for client, builder in builders.items():
+        builder.run(contexts[client])
     os.sync()
-    cached, changed = [], []
-    for number in range(rounds):
-        cached.append(builder.measure(context))
-        (context / "src" / "main.js").write_text(f"version = {number}\n")
-        changed.append(builder.measure(context))
-    return {"cached_seconds": _medians(cached), "one_change_seconds": _medians(changed)}
+    found: dict[str, Any] = {client: {} for client in builders}
+    for name, measure in (("cached", cached), ("one_change", one_change)):
+        results = take_turns(list(builders), rounds, measure)
+        for client in builders:
+            found[client][f"{name}_seconds"] = medians(results, client)
+        for client in ("deploy", "buildx"):
+            found[client][f"{name}_to_buildkit"] = _to_buildkit(results, client)
+    return found
+
+
+def _to_buildkit(rounds: Rounds, client: str) -> float:
+    ratios = (result[client]["wall"] / result["buildkit"]["wall"] for result in rounds)
+    return round(statistics.median(ratios), 2)
 
 
 def _first_build(builder: _Builder, context: Path) -> dict[str, Any]:
@@ -143,7 +170,7 @@ def _first_build(builder: _Builder, context: Path) -> dict[str, Any]:
     os.sync()
     first = builder.measure(context)
     return {
-        "first_seconds": _medians([first]),
+        "first_seconds": first.figures(),
         "tar_processor_seconds": {"pack": round(pack, 2), "unpack": round(unpack, 2)},
         "first_agent_to_tar": round(first.agent / (pack + unpack), 1),
         "first_agent_and_client_to_tar": round(
@@ -176,10 +203,3 @@ def _buildx_build(buildx: str, host: Host, context: Path) -> None:
     }
     command = [buildx, "build", "-q", "-t", "bench/build:1", str(context)]
     subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
-
-
-def _medians(samples: Iterable[_Seconds]) -> dict[str, float]:
-    columns = zip(_Seconds._fields, zip(*samples, strict=True), strict=True)
-    return {
-        name: round(statistics.median(values), 2) for name, values in columns if any(values)
-    }

@@ -35,6 +35,7 @@ from scripts.benchmarks import (
     overload,
     reboot,
     redeploys,
+    regression,
     release,
     run,
     scale,
@@ -45,6 +46,7 @@ from scripts.benchmarks import (
     store,
     volume,
 )
+from scripts.benchmarks.comparison import RUNTIMES, Others
 
 
 def main() -> int:
@@ -71,12 +73,6 @@ def main() -> int:
     logs_parser = benchmarks.add_parser("logs")
     logs_parser.add_argument("--megabytes", type=int, default=1000)
     logs_parser.add_argument("--rounds", type=int, default=10)
-    api_parser = benchmarks.add_parser("api")
-    for flag, default in (("services", 200), ("tasks", 500)):
-        api_parser.add_argument(f"--{flag}", type=int, default=default)
-    api_parser.add_argument("--seconds", type=float, default=6.0)
-    api_parser.add_argument("--swarm", action="store_true")
-    api_parser.add_argument("--commit", action="append", default=[])
     store_parser = benchmarks.add_parser("store")
     for flag, default in (("configs", 300), ("rounds", 3)):
         store_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -87,6 +83,8 @@ def main() -> int:
         "--parts", nargs="+", choices=stalls.PARTS, default=list(stalls.PARTS)
     )
     for name, add_flags in (
+        ("api", _add_api_flags),
+        ("regression", _add_regression_flags),
         ("start", _add_start_flags),
         ("image", _add_image_flags),
         ("hosts", _add_hosts_flags),
@@ -112,8 +110,55 @@ def main() -> int:
     # The programs that a benchmark starts must not print into its result.
     with os.fdopen(os.dup(sys.stdout.fileno()), "w") as result:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
-        print(json.dumps(_MEASURES[arguments.what](arguments)), file=result)
-    return 0
+        found = _MEASURES[arguments.what](arguments)
+        print(json.dumps(found), file=result)
+    return exit_status(found)
+
+
+def exit_status(found: Mapping[str, Any]) -> int:
+    """Print the messages in a result's `regressions`, and return 1 if it has any."""
+    regressions = found.get("regressions", ())
+    for message in regressions:
+        print(f"error: {message}", file=sys.stderr)
+    return 1 if regressions else 0
+
+
+def _add_comparison_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--swarm", action="store_true", help="compare with Docker Swarm")
+    parser.add_argument(
+        "--commit", action="append", default=[], help="compare with an earlier Shoal"
+    )
+
+
+def _others(arguments: argparse.Namespace) -> Others:
+    return Others(arguments.commit, has_swarm=arguments.swarm)
+
+
+def _add_api_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = api.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument("--parts", nargs="+", choices=api.PARTS, default=api.PARTS)
+    for flag, default in (("services", 200), ("tasks", 500)):
+        size = partial(_number_in, range(2, 100_001))
+        parser.add_argument(f"--{flag}", type=size, default=default)
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+    parser.add_argument("--seconds", type=float, default=2.0, help="for each list and host")
+    _add_comparison_flags(parser)
+
+
+def _add_regression_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = regression.__doc__
+    parser.formatter_class = argparse.RawTextHelpFormatter
+    parser.add_argument(
+        "--commit", default=regression.PREVIOUS_RELEASE, help="default: %(default)s"
+    )
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+    parser.add_argument("--idle-seconds", type=partial(_number_in, range(1, 601)), default=60)
+    parser.add_argument(
+        "--tolerance",
+        type=partial(_number_in, range(1001)),
+        default=regression.TOLERANCE_PERCENT,
+        help="in percent; default: %(default)s",
+    )
 
 
 def _add_service_benchmarks(
@@ -121,15 +166,19 @@ def _add_service_benchmarks(
 ) -> None:
     remove.add_argument("--replicas", type=int, default=50)
     update.add_argument("--replicas", type=int, default=20)
-    update.add_argument("--rounds", type=int, default=5)
-    update.add_argument("--commit", action="append", default=[])
+    update.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
+    update.add_argument("--runtimes", nargs="+", choices=RUNTIMES, default=RUNTIMES)
+    update.add_argument("--orders", nargs="+", choices=services.ORDERS, default=services.ORDERS)
+    _add_comparison_flags(update)
 
 
 def _add_idle_benchmarks(cpu: argparse.ArgumentParser, size: argparse.ArgumentParser) -> None:
     for parser in (cpu, size):
         parser.add_argument("--replicas", type=int, default=50)
-        parser.add_argument("--commit", action="append", default=[])
+    size.add_argument("--commit", action="append", default=[])
     cpu.add_argument("--seconds", type=float, default=60.0)
+    cpu.add_argument("--parts", nargs="+", choices=idle.PARTS, default=list(idle.PARTS))
+    _add_comparison_flags(cpu)
 
 
 def _add_failover_benchmarks(
@@ -235,7 +284,8 @@ def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
 def _add_start_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=partial(_number_in, range(1, 1001)), default=50)
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
-    parser.add_argument("--runtimes", nargs="+", choices=start.RUNTIMES, default=start.RUNTIMES)
+    parser.add_argument("--runtimes", nargs="+", choices=RUNTIMES, default=RUNTIMES)
+    _add_comparison_flags(parser)
 
 
 def _add_image_flags(parser: argparse.ArgumentParser) -> None:
@@ -286,23 +336,31 @@ def _number_in(allowed: range, text: str) -> int:
 
 _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "api": lambda arguments: api.api(
+        arguments.parts,
         arguments.services,
         arguments.tasks,
+        arguments.rounds,
         arguments.seconds,
-        arguments.commit,
-        with_swarm=arguments.swarm,
+        _others(arguments),
+    ),
+    "regression": lambda arguments: regression.regression(
+        arguments.commit, arguments.rounds, arguments.idle_seconds, arguments.tolerance
     ),
     "start": lambda arguments: start.start(
-        arguments.replicas, arguments.rounds, arguments.runtimes
+        arguments.replicas, arguments.rounds, arguments.runtimes, _others(arguments)
     ),
     "run": lambda arguments: run.run(arguments.rounds),
     "remove": lambda arguments: services.remove(arguments.replicas),
     "update": lambda arguments: services.update(
-        arguments.replicas, arguments.rounds, arguments.commit
+        arguments.replicas,
+        arguments.rounds,
+        arguments.runtimes,
+        arguments.orders,
+        _others(arguments),
     ),
     "memory": lambda arguments: memory.memory(arguments.replicas, arguments.commit),
     "idle": lambda arguments: idle.idle(
-        arguments.replicas, arguments.seconds, arguments.commit
+        arguments.replicas, arguments.seconds, arguments.parts, _others(arguments)
     ),
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
     "failover": lambda arguments: failover.failover(arguments.rounds, arguments.commit),

@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
@@ -17,11 +18,14 @@ from urllib.parse import quote
 
 from typing_extensions import override
 
+from scripts.benchmarks.processor_time import processor_seconds
+
 ROOT = Path(__file__).resolve().parents[2]
 MEGABYTE = 1_000_000
 TIMEOUT = 120.0
 MAX_IDLE = 10.0
 """A connection that was idle for longer is not used again."""
+DEMO_IMAGES = ("demo-web-1", "demo-web-2", "demo-sleep-1")
 _sandboxes = itertools.count()
 POLL_SECONDS = 0.02  # polling costs processor time too
 
@@ -131,14 +135,33 @@ class Host:
         found: dict[str, int] = json.loads((self.run / "pids.json").read_text())
         return found
 
+    def monitors(self) -> dict[str, list[int]]:
+        """Return the processes that monitor the containers, under their program's name."""
+        return {"conmon": conmon_pids(self)}
 
-def wait_until(condition: Callable[[], bool], what: str, timeout: float = TIMEOUT) -> float:
+    def programs(self) -> dict[str, list[int]]:
+        """Return the processes of each daemon, and of the containers' monitors."""
+        return {name: [pid] for name, pid in self.pids().items() if pid} | self.monitors()
+
+    def processor_seconds(self) -> dict[str, float]:
+        """Return the processor time so far of each of `programs`."""
+        return {
+            name: sum(map(processor_seconds, pids)) for name, pids in self.programs().items()
+        }
+
+
+def wait_until(
+    condition: Callable[[], bool],
+    what: str,
+    timeout: float = TIMEOUT,
+    pause: float = POLL_SECONDS,
+) -> float:
     """Wait until a condition is true, and return the seconds that took."""
     began = time.monotonic()
     while not condition():
         if time.monotonic() - began > timeout:
             raise SystemExit(f"timed out after {timeout:.0f} s waiting until: {what}")
-        time.sleep(POLL_SECONDS)
+        time.sleep(pause)
     return time.monotonic() - began
 
 
@@ -165,30 +188,38 @@ def load_images(host: Host, images: Sequence[str]) -> None:
         subprocess.run([*load, "-i", str(archive)], check=True, stdout=sys.stderr)
 
 
+def sandbox_name() -> str:
+    """Return a name that no other sandbox has."""
+    return f"b{os.getpid() % 100000}x{next(_sandboxes)}"
+
+
 @contextmanager
 def sandbox(
     managers: int,
     workers: int,
     python: str = sys.executable,
-    images: Sequence[str] = ("demo-web-1", "demo-web-2", "demo-sleep-1"),
+    images: Sequence[str] = DEMO_IMAGES,
 ) -> Iterator[list[Host]]:
     """Create a cluster whose hosts have these demo images; it is removed at the end.
 
     `python` is the interpreter of the version to run.
     """
     subprocess.run([str(ROOT / "scripts" / "images")], check=True, stdout=sys.stderr)
-    name = f"b{os.getpid() % 100000}x{next(_sandboxes)}"
+    name, environment = sandbox_name(), dict(os.environ)
+    if python != sys.executable:
+        environment.pop("PYTHONPATH", None)  # it could replace that version with this checkout
+    run = partial(subprocess.run, check=True, cwd="/", env=environment)
     shoal = [python, "-m", "shoal.cli", "sandbox"]
     size = ["--managers", str(managers), "--workers", str(workers)]
     up = [*shoal, "up", *size, "--name", name, "--json"]
     try:
-        result = subprocess.run(up, check=True, cwd="/", stdout=subprocess.PIPE).stdout
+        result = run(up, stdout=subprocess.PIPE).stdout
         hosts = [Host(description) for description in json.loads(result)["hosts"]]
         for host in hosts:
             load_images(host, images)
         yield hosts
     finally:
-        subprocess.run([*shoal, "down", "--name", name], check=True, cwd="/")
+        run([*shoal, "down", "--name", name])
 
 
 @contextmanager

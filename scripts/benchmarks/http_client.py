@@ -3,14 +3,14 @@
 `http_client.py SOCKET SECONDS CLIENTS METHOD PATH [BODY]`
 
 Needs only Python. Each client is a connection that sends the next request as soon as the last
-was answered; if the server closes the connection, it opens a new one. `NUMBER` in a body is
-replaced by a new number each time. Prints a JSON object: responses per second and their median
-time in milliseconds.
+was answered; if the server closes the connection, it opens a new one. With `-` for SECONDS,
+it sends one request for each word on standard input, which replaces `WORD` in path and body.
+Prints a JSON object: the duration, responses per second and their median time in milliseconds.
 """
 
 import itertools
 import json
-import os
+import math
 import selectors
 import socket
 import sys
@@ -65,25 +65,33 @@ class Client:
                 self.closes = value.strip() == b"close"
 
 
-def main(path: str, seconds: float, clients: int, method: str, target: str, body: str) -> None:
-    """Send requests for this many seconds."""
-    numbers = itertools.count()
+def main(path: str, limit: str, clients: int, method: str, target: str, body: str) -> None:
+    """Send requests for `limit` seconds, or one for each word on standard input.
+
+    Waits for all responses, so that the server is idle when the next one is measured.
+    """
+    words = iter(sys.stdin.read().split()) if limit == "-" else itertools.repeat("")
+    seconds = math.inf if limit == "-" else float(limit)
     ready = selectors.DefaultSelector()
     times = []
 
     def ask(client: Client) -> None:
-        data = body.replace("NUMBER", f"{os.getpid()}-{next(numbers)}").encode()
-        head = f"{method} {target} HTTP/1.1\r\nHost: docker\r\n"
+        word = next(words, None)
+        if word is None or time.perf_counter() - start > seconds:
+            ready.unregister(client.socket)
+            return
+        data = body.replace("WORD", word).encode()
+        head = f"{method} {target.replace('WORD', word)} HTTP/1.1\r\nHost: docker\r\n"
         if data:
             head += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n"
         client.ask(head.encode() + b"\r\n" + data)
 
+    start = time.perf_counter()
     for _ in range(clients):
         client = Client(path)
         ready.register(client.socket, selectors.EVENT_READ, client)
         ask(client)
-    start = time.perf_counter()
-    while (now := time.perf_counter()) < start + seconds:
+    while ready.get_map():
         for key, _ in ready.select():
             client = key.data
             if not client.is_answered():
@@ -95,13 +103,13 @@ def main(path: str, seconds: float, clients: int, method: str, target: str, body
                 client.open()
                 ready.register(client.socket, selectors.EVENT_READ, client)
             ask(client)
+    took = time.perf_counter() - start
     if not times:
-        raise SystemExit(f"no response within {seconds} s")
-    times.sort()
-    result = {"a_second": len(times) / (now - start), "p50_ms": times[len(times) // 2] * 1e3}
-    print(json.dumps(result))
+        raise SystemExit("no request was sent")
+    p50_ms = sorted(times)[len(times) // 2] * 1e3
+    print(json.dumps({"seconds": took, "a_second": len(times) / took, "p50_ms": p50_ms}))
 
 
 main(
-    *sys.argv[1:2], float(sys.argv[2]), int(sys.argv[3]), *sys.argv[4:6], "".join(sys.argv[6:])
+    sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4], sys.argv[5], "".join(sys.argv[6:])
 )

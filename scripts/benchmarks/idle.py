@@ -3,22 +3,24 @@
 In percent of one core per host, first for a single manager with containers, then for three
 managers and two workers with the same number. Each daemon and the containers' monitors (conmon)
 are listed by name, with how often their threads wake up in a second. `--commit` runs an earlier
-Shoal at the same time, so that a busy machine affects both alike.
+Shoal at the same time, so that a busy machine affects both alike. `--swarm` does so with Swarm,
+for the single manager: dockerd, containerd and the shims. All keep their default heartbeats.
 """
 
-import sys
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.host import Host, conmon_pids, sandbox
+from scripts.benchmarks.comparison import SHOAL, Others, compared_clusters
+from scripts.benchmarks.host import Host
 from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import start_service
-from tests.upgrade.versions import earlier
 
 SETTLE = 12.0  # seconds until startup work is done
+PARTS = {"single": (1, 0), "cluster": (3, 2)}
+"""The numbers of managers and workers."""
 
 
 class _Usage(NamedTuple):
@@ -28,37 +30,33 @@ class _Usage(NamedTuple):
     wakeups: Mapping[str, int]
 
 
-def idle(replicas: int, seconds: float, commits: Sequence[str]) -> dict[str, Any]:
+def idle(replicas: int, seconds: float, parts: Sequence[str], others: Others) -> dict[str, Any]:
     """Return the usage over this many seconds, in percent of one core."""
-    found: dict[str, Any] = {"containers": replicas, "seconds": seconds}
-    with ExitStack() as stack:
-        pythons = {"shoal": sys.executable}
-        for commit in commits:
-            pythons[commit] = str(stack.enter_context(earlier(commit)).python)
-        for name, size in (("single", (1, 0)), ("cluster", (3, 2))):
-            versions = _idle(pythons, size, replicas, seconds)
-            found[name] = today = versions["shoal"]
-            for commit in commits:
-                today[commit] = before = versions[commit]
-                today[f"ratio_to_{commit}"] = round(today["percent"] / before["percent"], 2)
+    found: dict[str, Any] = {"containers": replicas, "seconds": seconds, **others.versions()}
+    for part in parts:
+        compared = others if part == "single" else Others(others.commits)
+        with compared_clusters(compared, *PARTS[part]) as clusters:
+            versions = idle_rates(clusters, replicas, seconds)
+        found[part] = today = versions.pop(SHOAL)
+        for name, other in versions.items():
+            today[name] = other
+            today[f"ratio_to_{name}"] = round(today["percent"] / other["percent"], 2)
     return found
 
 
-def _idle(
-    pythons: Mapping[str, str], size: tuple[int, int], replicas: int, seconds: float
+def idle_rates(
+    clusters: Mapping[str, Sequence[Host]], replicas: int, seconds: float
 ) -> dict[str, dict[str, Any]]:
-    with ExitStack() as stack:
-        clusters = {
-            version: stack.enter_context(sandbox(*size, python))
-            for version, python in pythons.items()
-        }
-        for first, *_ in clusters.values():
-            start_service(first, replicas)
-        time.sleep(SETTLE)
-        everyone = [host for hosts in clusters.values() for host in hosts]
-        before, began = {host: _usage(host) for host in everyone}, time.monotonic()
-        time.sleep(seconds)
-        after, took = {host: _usage(host) for host in everyone}, time.monotonic() - began
+    """Start a service in each cluster, and then measure all clusters at once."""
+    for first, *_ in clusters.values():
+        start_service(first, replicas)
+    time.sleep(SETTLE)
+    everyone = [host for hosts in clusters.values() for host in hosts]
+    # Listing processes can wake a daemon, so it is done before the measurement.
+    programs = {host: host.programs() for host in everyone}
+    before, began = {host: _usage(programs[host]) for host in everyone}, time.monotonic()
+    time.sleep(seconds)
+    after, took = {host: _usage(programs[host]) for host in everyone}, time.monotonic() - began
     return {
         version: _rates([(before[host], after[host]) for host in hosts], took)
         for version, hosts in clusters.items()
@@ -87,9 +85,7 @@ def _wakeups_between(start: _Usage, end: _Usage) -> int:
     return sum(count - start.wakeups.get(thread, 0) for thread, count in end.wakeups.items())
 
 
-def _usage(host: Host) -> dict[str, _Usage]:
-    programs = {name: [pid] for name, pid in host.pids().items() if pid}
-    programs["conmon"] = conmon_pids(host)
+def _usage(programs: Mapping[str, Sequence[int]]) -> dict[str, _Usage]:
     return {
         name: _Usage(sum(processor_seconds(pid, children=True) for pid in pids), _wakeups(pids))
         for name, pids in programs.items()

@@ -6,14 +6,14 @@ only anonymous memory, which no other host shares. `--commit` also measures an e
 afterwards, so that the versions share nothing.
 """
 
-import compileall
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import ROOT, Host, conmon_pids, sandbox
+from scripts.benchmarks.comparison import compile_checkout
+from scripts.benchmarks.host import Host, sandbox
 from scripts.benchmarks.services import start_service
 from tests.upgrade.versions import earlier
 
@@ -22,8 +22,7 @@ SETTLE = 10.0  # seconds until startup memory is freed
 
 def memory(replicas: int, commits: Sequence[str]) -> dict[str, Any]:
     """Measure a single manager, idle and with containers, and then an idle worker."""
-    for package in ("shoal", "manager", "agent", "proto"):
-        compileall.compile_dir(ROOT / package, quiet=2)  # or the daemons' heaps grow by it
+    compile_checkout()
     found = {"containers": replicas, **_version(replicas, sys.executable)}
     totals = [name for name in found if name.endswith("_mb")]
     for commit in commits:
@@ -47,9 +46,7 @@ def _version(replicas: int, python: str) -> dict[str, Any]:
 def _settled(name: str, host: Host) -> dict[str, Any]:
     """Return the totals and the share of each program, under keys that begin with `name`."""
     time.sleep(SETTLE)
-    programs = {program: [pid] for program, pid in host.pids().items() if pid}
-    if monitors := conmon_pids(host):
-        programs["conmon"] = monitors
+    programs = {program: pids for program, pids in host.programs().items() if pids}
     found: dict[str, Any] = {}
     for key, field in ((name, "Pss"), (f"{name}_private", "Pss_Anon")):
         found[key] = {program: _megabytes(pids, field) for program, pids in programs.items()}

@@ -3,22 +3,42 @@
 import json
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
-from statistics import median
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host, sandbox, wait_until
-from scripts.benchmarks.processor_time import processor_seconds
-from tests.upgrade.versions import earlier
+from scripts.benchmarks.comparison import Figures, Others, by_runtime, compared_hosts, summary
+from scripts.benchmarks.docker_engine import SwarmHost
+from scripts.benchmarks.host import Host, one_host, wait_until
+from scripts.benchmarks.processor_time import machine_seconds, processor_seconds
 
 IMAGE = "demo/sleep:1"
+ORDERS = ("stop-first", "start-first")
+SETTLE_SECONDS = 1.0  # the kernel frees namespaces and cgroups in the background
 
 
 def start_service(host: Host, replicas: int) -> None:
     """Create the service `bench`, and wait until all its tasks run."""
     host.create("bench", replicas, IMAGE)
     wait_until(lambda: host.running("bench") == replicas, f"{replicas} running tasks")
+
+
+def remove_service(host: Host) -> None:
+    """Remove the service `bench`, and wait until its containers are gone."""
+    host.ask("DELETE", "/services/bench")
+    wait_until(lambda: host.containers() == 0, "no container left")
+
+
+def runtime_label(runtime: str) -> dict[str, str]:
+    """Return the labels of a service that uses this runtime. Swarm ignores them."""
+    return {"shoal.run.runtime": runtime}
+
+
+def check_runtime(host: Host, runtime: str, replicas: int) -> None:
+    """Exit unless Shoal has used the runtime of the label."""
+    states = list((host.run / "oci" / runtime).glob("[!.]*"))
+    if not isinstance(host, SwarmHost) and len(states) != replicas:
+        raise SystemExit(f"the containers were not started by {runtime}")
 
 
 def oci_configuration(host: Host) -> tuple[dict[str, Any], int]:
@@ -39,65 +59,50 @@ def remove(replicas: int) -> dict[str, Any]:
     with one_host() as host:
         start_service(host, replicas)
         began = time.monotonic()
-        host.ask("DELETE", "/services/bench")
-        wait_until(lambda: host.containers() == 0, "no container left")
+        remove_service(host)
         seconds = time.monotonic() - began
     return {"replicas": replicas, "seconds": round(seconds, 3)}
 
 
-def update(replicas: int, rounds: int, commits: Sequence[str]) -> dict[str, Any]:
-    """Measure rolling updates, two tasks at a time, until all run the new image.
-
-    The versions take turns, so that each round has them under the same conditions.
-    """
-    found: dict[str, Any] = {"replicas": replicas, "parallelism": 2}
-    with ExitStack() as stack:
-        hosts = {"shoal": stack.enter_context(one_host())}
-        for commit in commits:
-            python = str(stack.enter_context(earlier(commit)).python)
-            hosts[commit] = stack.enter_context(sandbox(1, 0, python))[0]
-        for order in ("stop-first", "start-first"):
-            results = [
-                {version: _update(host, replicas, order) for version, host in hosts.items()}
-                for _ in range(rounds)
-            ]
+def update(
+    replicas: int, rounds: int, runtimes: Sequence[str], orders: Sequence[str], others: Others
+) -> dict[str, Any]:
+    """Measure rolling updates, two tasks at a time, until all run the new image."""
+    found: dict[str, Any] = {"replicas": replicas, "parallelism": 2, **others.versions()}
+    with compared_hosts(others, runtimes) as hosts:
+        for order in orders:
+            results = by_runtime(hosts, runtimes, rounds, partial(_update, replicas, order))
             found[order] = {
-                version: {
-                    key: round(median(result[version][key] for result in results), 2)
-                    for key in results[0][version]
-                }
-                for version in hosts
+                runtime: summary(results[runtime], "seconds") for runtime in results
             }
-            for commit in commits:
-                ratios = (
-                    each["shoal"]["seconds"] / each[commit]["seconds"] for each in results
-                )
-                found[order][f"ratio_to_{commit}"] = round(median(ratios), 2)
     return found
 
 
-def _update(host: Host, replicas: int, order: str) -> dict[str, float]:
-    """Return the update's duration, and the processor time of the daemons."""
+def _update(replicas: int, order: str, host: Host, runtime: str) -> Figures:
+    """Return the update's duration, and the processor time of the daemons and the machine."""
+    # A monitor period of 1 ms: by default, Swarm would wait 5 s after the last task.
     config = {"Parallelism": 2, "Order": order, "Monitor": 1_000_000}
-    host.create("bench", replicas, "demo/web:1", UpdateConfig=config)
+    labels = runtime_label(runtime)
+    host.create("bench", replicas, "demo/web:1", UpdateConfig=config, Labels=labels)
     wait_until(lambda: host.running("bench") == replicas, "all running")
+    check_runtime(host, runtime, replicas)
+    time.sleep(SETTLE_SECONDS)
     service = host.ask("GET", "/services/bench")
     spec = service["Spec"]
     spec["TaskTemplate"]["ContainerSpec"]["Image"] = "demo/web:2"
     before, began = _processor_times(host), time.monotonic()
     host.ask("POST", f"/services/bench/update?version={service['Version']['Index']}", spec)
-    wait_until(lambda: _state(host) == "completed", "update completed")
+    wait_until(lambda: _state(host, service["ID"]) == "completed", "update completed")
     seconds, after = time.monotonic() - began, _processor_times(host)
-    host.ask("DELETE", "/services/bench")
-    wait_until(lambda: host.containers() == 0, "no container left")
+    remove_service(host)
     return {"seconds": seconds} | {f"{name}_cpu": after[name] - before[name] for name in before}
 
 
-def _processor_times(host: Host) -> dict[str, float]:
-    pids = host.pids()
-    return {name: processor_seconds(pids[name]) for name in ("manager", "agent", "etcd")}
+def _processor_times(host: Host) -> Figures:
+    daemons = {name: processor_seconds(pid) for name, pid in host.pids().items() if pid}
+    return daemons | {"machine": machine_seconds()}
 
 
-def _state(host: Host) -> str:
-    status = host.ask("GET", "/services/bench").get("UpdateStatus") or {}
+def _state(host: Host, service_id: str) -> str:
+    status = host.ask("GET", f"/services/{service_id}").get("UpdateStatus") or {}
     return str(status.get("State", ""))

@@ -1,7 +1,8 @@
 """Measure the start of many replicas on one host, with runc and with crun.
 
 Each round is compared with the same runtime alone, which starts the same containers right
-afterwards. The result is the median of the rounds, and the processor time by process.
+afterwards (`ratio`). The result is the median of the rounds. Figures that end in `_ms` are
+processor time for each container.
 """
 
 import json
@@ -15,66 +16,67 @@ from urllib.parse import quote
 
 from agent.runtime.oci import cgroups
 from scripts.benchmarks.bare_runc import bare_start, copy_root
-from scripts.benchmarks.host import Host, conmon_pids, one_host, wait_until
-from scripts.benchmarks.processor_time import machine_seconds, processor_seconds
-from scripts.benchmarks.services import IMAGE, oci_configuration
-from shoal.cli.sandbox import cgroups as sandbox_cgroups
+from scripts.benchmarks.comparison import (
+    SHOAL,
+    Figures,
+    Others,
+    Rounds,
+    by_runtime,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.docker_engine import SwarmHost
+from scripts.benchmarks.host import Host, wait_until
+from scripts.benchmarks.processor_time import machine_seconds
+from scripts.benchmarks.services import (
+    IMAGE,
+    SETTLE_SECONDS,
+    check_runtime,
+    oci_configuration,
+    remove_service,
+    runtime_label,
+)
 from shoal.common.clock import SystemClock
-from shoal.common.host.oci_runtimes import CRUN, RUNC
-from shoal.common.linux import libc
-
-RUNTIMES = (RUNC, CRUN)
-_SETTLE_SECONDS = 1.0  # the kernel frees namespaces and cgroups in the background
 
 
-def start(replicas: int, rounds: int, runtimes: Sequence[str]) -> dict[str, Any]:
+def start(
+    replicas: int, rounds: int, runtimes: Sequence[str], others: Others
+) -> dict[str, Any]:
     """Measure from `service create` until the manager lists all tasks as running."""
-    found: dict[str, Any] = {"replicas": replicas}
-    for runtime in (name for name in RUNTIMES if name in runtimes):
-        if shutil.which(runtime) is None:
-            found[runtime] = "not installed"
-            continue
-        if runtime == CRUN:
-            _hide_cgroup_v2()
-        with one_host() as host:
-            found[runtime] = _medians([_round(host, replicas, runtime) for _ in range(rounds)])
+    found: dict[str, Any] = {"replicas": replicas, **others.versions()}
+    with compared_hosts(others, runtimes) as hosts:
+
+        def measure(host: Host, runtime: str) -> Figures:
+            return start_round(host, runtime, replicas, has_floor=host is hosts[SHOAL])
+
+        for runtime, results in by_runtime(hosts, runtimes, rounds, measure).items():
+            found[runtime] = _floor_ratios(results) | summary(results, "seconds")
     return found
 
 
-def _hide_cgroup_v2() -> None:
-    """Show only cgroup v1 to this process and its children: crun refuses a host with both."""
-    hierarchies = cgroups.detect()
-    if hierarchies.mode is cgroups.Mode.HYBRID:
-        libc.unshare(libc.CLONE_NEWNS)
-        libc.mount(None, cgroups.ROOT, libc.MS_REC | libc.MS_PRIVATE)
-        libc.detach_mount(hierarchies.mounts["unified"])
-        sandbox_cgroups.hierarchies.cache_clear()
-
-
-def _round(host: Host, replicas: int, runtime: str) -> dict[str, Any]:
-    time.sleep(_SETTLE_SECONDS)
+def start_round(host: Host, runtime: str, replicas: int, *, has_floor: bool = False) -> Figures:
+    """Start a service, and remove it again."""
+    time.sleep(SETTLE_SECONDS)
     before = _processor_seconds(host)
-    seconds = _start(host, replicas, runtime)
+    found = {"seconds": _start(host, replicas, runtime)}
     used = {name: total - before[name] for name, total in _processor_seconds(host).items()}
-    used["conmon"] = sum(map(processor_seconds, conmon_pids(host)))
-    used["runtime"] -= used["conmon"]
     used["kernel_and_other"] = 2 * used["machine"] - sum(used.values())
-    if len(list((host.run / "oci" / runtime).glob("[!.]*"))) != replicas:
-        raise SystemExit(f"the containers were not started by {runtime}")
+    used["daemons"] = sum(used[name] for name in host.programs())
+    check_runtime(host, runtime, replicas)
+    if has_floor:
+        found["floor_seconds"], used["floor"] = _floor(host, runtime, replicas)
+    remove_service(host)
+    return found | {f"{name}_ms": total * 1000 / replicas for name, total in used.items()}
+
+
+def _floor(host: Host, runtime: str, replicas: int) -> tuple[float, float]:
     config, pid = oci_configuration(host)
     root = copy_root(pid)
     try:
-        time.sleep(_SETTLE_SECONDS)
-        floor, used["floor"] = bare_start(runtime, config, root, replicas)
+        time.sleep(SETTLE_SECONDS)
+        return bare_start(runtime, config, root, replicas)
     finally:
         shutil.rmtree(root)
-    host.ask("DELETE", "/services/bench")
-    wait_until(lambda: host.containers() == 0, "no container left")
-    return {"seconds": seconds, "floor_seconds": floor, "used": _each(used, replicas)}
-
-
-def _each(seconds: dict[str, float], replicas: int) -> dict[str, float]:
-    return {name: total * 1000 / replicas for name, total in seconds.items()}
 
 
 def _start(host: Host, replicas: int, runtime: str) -> float:
@@ -82,7 +84,7 @@ def _start(host: Host, replicas: int, runtime: str) -> float:
     filters = quote(json.dumps({"type": ["container"], "event": ["start", "die"]}))
     with host.open(f"/events?filters={filters}") as events:
         began = time.monotonic()
-        host.create("bench", replicas, IMAGE, Labels={"shoal.run.runtime": runtime})
+        host.create("bench", replicas, IMAGE, Labels=runtime_label(runtime))
         for _ in range(replicas):
             if (event := json.loads(events.readline()))["Action"] != "start":
                 raise SystemExit(f"a container has exited: {event}")
@@ -90,17 +92,17 @@ def _start(host: Host, replicas: int, runtime: str) -> float:
     return time.monotonic() - began
 
 
-def _processor_seconds(host: Host) -> dict[str, float]:
-    """Return the processor time so far. `runtime` includes conmon and the containers."""
-    pids = host.pids()
-    instance = _instance_cgroup(host)
-    return {
-        **{name: processor_seconds(pids[name]) for name in ("agent", "manager", "etcd")},
-        "runtime": cgroups.read_stats(cgroups.detect(), instance, SystemClock()).cpu_total
-        / 1e9,
-        "benchmark": time.process_time(),
-        "machine": machine_seconds(),
-    }
+def _processor_seconds(host: Host) -> Figures:
+    """Return the processor time so far.
+
+    `runtime` includes the containers. Swarm's runtime is part of `kernel_and_other`.
+    """
+    found = {"benchmark": time.process_time(), "machine": machine_seconds()}
+    found |= host.processor_seconds()
+    if not isinstance(host, SwarmHost):
+        stats = cgroups.read_stats(cgroups.detect(), _instance_cgroup(host), SystemClock())
+        found["runtime"] = stats.cpu_total / 1e9 - found["conmon"]
+    return found
 
 
 def _instance_cgroup(host: Host) -> str:
@@ -109,17 +111,9 @@ def _instance_cgroup(host: Host) -> str:
     return f"/shoal/{words[words.index('--instance') + 1]}"
 
 
-def _medians(rounds: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    ratios = [each["seconds"] / each["floor_seconds"] for each in rounds]
+def _floor_ratios(rounds: Rounds) -> dict[str, Any]:
+    ratios = [result[SHOAL]["seconds"] / result[SHOAL]["floor_seconds"] for result in rounds]
     return {
-        **{
-            name: round(statistics.median(each[name] for each in rounds), 3)
-            for name in ("seconds", "floor_seconds")
-        },
         "ratio": round(statistics.median(ratios), 2),
         "ratios": [round(ratio, 2) for ratio in ratios],
-        "processor_ms_per_container": {
-            name: round(statistics.median(each["used"][name] for each in rounds), 1)
-            for name in rounds[0]["used"]
-        },
     }

@@ -27,12 +27,12 @@ PATH=/run/programs/sbin:/run/programs/bin:$PATH exec tini -- dockerd --config-fi
 
 
 @contextmanager
-def docker_swarm(sandbox: Cluster) -> Iterator[Cluster]:
+def docker_swarm(sandbox: Cluster, unpacked: Path = UNPACKED) -> Iterator[Cluster]:
     """Yield the sandbox's hosts with Docker's sockets; m1 is the manager."""
     swarm = Cluster(sandbox.name)
     with ExitStack() as stack:
         for name, host in sandbox.hosts.items():
-            socket = stack.enter_context(_dockerd(sandbox.name, name))
+            socket = stack.enter_context(_dockerd(sandbox.name, name, unpacked))
             swarm.hosts[name] = {**host, "docker_host": socket}
         eventually(
             lambda: [not swarm.run(name, "version").returncode for name in swarm.hosts], all
@@ -46,9 +46,10 @@ def docker_swarm(sandbox: Cluster) -> Iterator[Cluster]:
 
 
 @contextmanager
-def _dockerd(sandbox: str, host: str) -> Iterator[str]:
+def _dockerd(sandbox: str, host: str, unpacked: Path) -> Iterator[str]:
     group = f"dockerd-{sandbox}-{host}"
-    with TemporaryDirectory(prefix="dockerd-", dir="/tmp") as directory:
+    # /tmp may be in memory, and benchmarks compare writes with those of a sandbox on disk.
+    with TemporaryDirectory(prefix="dockerd-", dir="/var/tmp") as directory:
         socket, file = f"unix://{directory}/docker.sock", Path(directory, "daemon.json")
         settings = {
             "hosts": [socket],
@@ -58,7 +59,7 @@ def _dockerd(sandbox: str, host: str) -> Iterator[str]:
             "init-path": shutil.which("tini-static"),
             "log-level": "error",
         }
-        if b"version 20." in subprocess.check_output([UNPACKED / "usr/sbin/dockerd", "-v"]):
+        if b"version 20." in subprocess.check_output([unpacked / "usr/sbin/dockerd", "-v"]):
             settings["deprecated-key-path"] = f"{directory}/key.json"  # default: /etc/docker
         file.write_text(json.dumps(settings))
         command = [
@@ -66,7 +67,7 @@ def _dockerd(sandbox: str, host: str) -> Iterator[str]:
             *("unshare", "-mpuf", "--kill-child", "--mount-proc"),
             *("sh", "-c", _START, "sh", host, str(file)),
         ]
-        with subprocess.Popen(command, cwd=UNPACKED / "usr") as unshare:
+        with subprocess.Popen(command, cwd=unpacked / "usr") as unshare:
             try:
                 yield socket
             finally:
