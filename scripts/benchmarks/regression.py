@@ -1,7 +1,8 @@
 """Compare processor time with the previous release, and fail if it has grown.
 
-Both versions run at the same time, each as a single manager. The figures are milliseconds of
-all daemons and conmon, and each ratio is the median of the rounds.
+Each version is a single manager. Both do the same work at the same moment, because the
+processor time of any work varies with the machine's load. The figures are milliseconds of all
+daemons and conmon, and each ratio is the median of the rounds.
 
 start               a container's start, of 50 replicas
 start_with_runtime  the same with runc, whose work depends on what Shoal asks of it
@@ -9,7 +10,8 @@ create, delete      a write of one of 200 services, with 1 client and with 8
 idle_minute         a minute with 50 containers and no changes
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 from typing import Any
 
@@ -19,7 +21,6 @@ from scripts.benchmarks.comparison import (
     Figures,
     Others,
     Rounds,
-    by_host,
     compared_hosts,
     medians,
     ratios,
@@ -35,14 +36,16 @@ PREVIOUS_RELEASE = list(RELEASES)[-1]
 TOLERANCE_PERCENT = 15
 _REPLICAS = 50
 _SERVICES = 200
+_WRITES_PER_ROUND = 3  # these measurements are short, so they vary more
 
 
 def regression(commit: str, rounds: int, idle_seconds: int, tolerance: int) -> dict[str, Any]:
     """Return the figures of both versions, and `regressions` for those that have grown."""
     with compared_hosts(Others([commit])) as hosts:
         idle = _idle(hosts, idle_seconds)  # first, so that no cleanup after writes is counted
-        measured = [by_host(hosts, rounds, _start), by_host(hosts, rounds, _write), idle]
-    return verdict(measured, commit, tolerance)
+        starts = _at_once(hosts, rounds, _start)
+        writes = _at_once(hosts, _WRITES_PER_ROUND * rounds, _write)
+    return verdict([starts, writes, idle], commit, tolerance)
 
 
 def verdict(measured: list[Rounds], commit: str, tolerance: int) -> dict[str, Any]:
@@ -70,6 +73,16 @@ def verdict(measured: list[Rounds], commit: str, tolerance: int) -> dict[str, An
         **figures,
         "regressions": regressions,
     }
+
+
+def _at_once(
+    hosts: Mapping[str, Host], rounds: int, measure: Callable[[Host], Figures]
+) -> Rounds:
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        return [
+            dict(zip(hosts, pool.map(measure, hosts.values()), strict=True))
+            for _ in range(rounds)
+        ]
 
 
 def _idle(hosts: Mapping[str, Host], seconds: int) -> Rounds:
