@@ -1,4 +1,4 @@
-"""Objects created at the same time share a transaction; each caller gets its own result."""
+"""Concurrent creations or removals share a transaction; each caller gets its own result."""
 
 import asyncio
 
@@ -6,11 +6,13 @@ import pytest
 from typing_extensions import override
 
 from manager.store import kv
-from manager.store.commit import Commit
+from manager.store.commit import Commit, Outcome
 from manager.store.group_commit import GroupCommit
 from shoal.common.random_values import SystemIds
-from shoal.model.changes import Create, Delete, Group
+from shoal.model.changes import Create, Delete, Group, Record, Update
 from shoal.model.errors import Unavailable
+from shoal.model.objects import Service
+from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import ServiceSpec
 from tests.builders import make_service
 from tests.doubles.simulated_store import SimulatedKV
@@ -79,7 +81,7 @@ async def test_only_the_conflicting_caller_gets_a_conflict() -> None:
         }
 
 
-async def test_removal_gets_its_own_transaction() -> None:
+async def test_removal_shares_no_transaction_with_a_creation() -> None:
     async with running_manager() as made:
         store, commit = together(made)
         await commit.commit(creation("old"))
@@ -102,6 +104,99 @@ async def test_batch_of_a_cancelled_caller_is_not_resent() -> None:
             await asyncio.sleep(0.15)
             first.cancel()
         assert store.sent == 2
+
+
+async def stored(made: Manager, commit: GroupCommit, count: int) -> list[Service]:
+    await at_once(commit, *(creation(f"s{number}") for number in range(count)))
+    await made.barrier.wait()
+    return list(made.memory.services())
+
+
+async def at_once(commit: GroupCommit, *groups: Group) -> list[Outcome]:
+    """The first group's write is in flight while the others arrive."""
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(commit.commit(changes)) for changes in groups]
+    return [task.result() for task in tasks]
+
+
+def count_conflicts(outcomes: list[Outcome]) -> int:
+    return sum(len(outcome.conflicts) for outcome in outcomes)
+
+
+async def test_removals_during_a_write_share_the_next_transaction() -> None:
+    async with running_manager() as made:
+        store, commit = together(made)
+        services = await stored(made, commit, 20)
+        store.sent = 0
+        outcomes = await at_once(commit, *(Group((Delete(service),)) for service in services))
+        assert (store.sent, count_conflicts(outcomes)) == (2, 0)
+        await made.barrier.wait()
+        assert not list(made.memory.services())
+
+
+async def test_only_the_removal_of_a_changed_object_conflicts() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        services = await stored(made, commit, 5)
+        await commit.commit(Group((Update(services[2]),)))
+        outcomes = await at_once(commit, *(Group((Delete(service),)) for service in services))
+        assert [len(outcome.conflicts) for outcome in outcomes] == [0, 0, 1, 0, 0]
+        await made.barrier.wait()
+        assert [service.id for service in made.memory.services()] == [services[2].id]
+
+
+async def test_only_one_of_two_removals_of_an_object_succeeds() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        first, twice = (Group((Delete(service),)) for service in await stored(made, commit, 2))
+        assert count_conflicts(await at_once(commit, first, twice, twice)) == 1
+
+
+async def test_only_one_of_two_creations_of_a_record_succeeds() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        twice = Group((Create(NamespaceOwners(id=NamespaceOwners.id_for("t"), by_service={})),))
+        assert count_conflicts(await at_once(commit, creation("first"), twice, twice)) == 1
+
+
+async def test_removals_that_need_each_others_object_do_not_both_succeed() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        first, a, b = await stored(made, commit, 3)
+        outcomes = await at_once(
+            commit,
+            Group((Delete(first),)),
+            Group((Delete(a),), unchanged_objects=(b.id,)),
+            Group((Delete(b),), unchanged_objects=(a.id,)),
+        )
+        assert count_conflicts(outcomes) == 1
+
+
+async def test_full_store_accepts_a_removal_beside_one_with_an_audit_entry() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        first, audited, bare = await stored(made, commit, 3)
+        made.etcd.files.full = {1}
+        records = (Record(b"audit/1", b"{}"),)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(commit.commit(Group((Delete(first),))))
+            group.create_task(_refused(commit, Group((Delete(audited),), records=records)))
+            group.create_task(commit.commit(Group((Delete(bare),))))
+        await made.barrier.wait()
+        assert list(made.memory.services()) == [audited]
+
+
+async def test_group_of_a_caller_cancelled_while_waiting_is_never_written() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(commit.commit(creation("before")))
+            waiting = group.create_task(commit.commit(creation("cancelled")))
+            await asyncio.sleep(0.05)
+            waiting.cancel()
+        await commit.commit(creation("later"))
+        await made.barrier.wait()
+        assert [service.id for service in made.memory.services()] == ["before", "later"]
 
 
 async def _refused(commit: GroupCommit, group: Group) -> None:
