@@ -85,6 +85,7 @@ class StoreQuota:
         self._memory = memory
         self._usage: StoreUsage | None = None
         self._usage_valid_until = 0.0
+        self._fetching = asyncio.Lock()  # concurrent writes share one fetch of the usage
         self._written = 0  # bytes since the usage was read
         self._pending = 0
         self._compact_after = 0.0  # leaves a joining manager time to read the store
@@ -131,13 +132,14 @@ class StoreQuota:
 
     async def _recent_usage(self) -> StoreUsage:
         """Return the fullest etcd member's usage, cached for a few seconds."""
-        usage = self._usage
-        if (
-            usage is None
-            or monotonic() > self._usage_valid_until
-            or self._written > USAGE_PART * usage.quota
-        ):
-            usage = await self._fetch_usage()
+        async with self._fetching:
+            usage = self._usage
+            if (
+                usage is None
+                or monotonic() > self._usage_valid_until
+                or self._written > USAGE_PART * usage.quota
+            ):
+                usage = await self._fetch_usage()
         return self._with_smallest_quota(usage)
 
     def _with_smallest_quota(self, own: StoreUsage) -> StoreUsage:

@@ -1,9 +1,11 @@
 """New objects are rejected before the store is full; other writes continue."""
 
+import asyncio
+
 import pytest
 
 from manager.control.services import ServiceUpdate
-from manager.control.store_quota import growth_of
+from manager.control.store_quota import StoreQuota, growth_of
 from manager.store import kv
 from manager.store.memory import Memory
 from shoal.model.access.records import EndedSession
@@ -15,7 +17,8 @@ from shoal.model.objects import EPOCH, KeyedObject
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
-from shoal.model.store_usage import MIB, within_disk
+from shoal.model.store_usage import MIB, StoreUsage, within_disk
+from tests.builders import make_service
 from tests.unit.manager.api.manager_api import MANAGER2, Manager, running_manager
 
 pytestmark = pytest.mark.looptime
@@ -91,6 +94,26 @@ async def test_replica_count_beyond_store_quota_is_rejected() -> None:
             await services.update("web", changed(made, service(1500)))
         await services.update("web", changed(made, service(1005)))
         await services.update("web", changed(made, service(2)))
+
+
+async def test_concurrent_writes_share_one_fetch_of_the_usage() -> None:
+    fetches = []
+
+    class Store:
+        async def usage(self) -> StoreUsage:
+            fetches.append(None)
+            await asyncio.sleep(0.01)
+            return StoreUsage(quota=32 * MIB, file=MIB, data=MIB)
+
+    async def write(name: str) -> None:
+        async with quota.room_for(Group((Create(make_service(name, service(1))),))):
+            pass
+
+    quota = StoreQuota(Store(), Memory())
+    async with asyncio.TaskGroup() as group:
+        for number in range(8):
+            group.create_task(write(f"s{number}"))
+    assert len(fetches) == 1
 
 
 async def test_deletes_work_while_etcd_is_out_of_space() -> None:
