@@ -31,9 +31,8 @@ from shoal.model.states import TaskState
 def service_ports(event: Event, view: View) -> Iterable[str]:
     """Wake the service and, if it releases ports, all services waiting for one."""
     before, after = event.before, event.after
-    released = isinstance(before, Service) and (
-        not isinstance(after, Service) or before.endpoint.ports != after.endpoint.ports
-    )
+    held = before.endpoint.ports if isinstance(before, Service) else ()
+    released = held and not (isinstance(after, Service) and after.endpoint.ports == held)
     waiting = [s.id for s in view.services() if not ports.allocated(s)] if released else []
     return (event.object.id, *waiting)
 
