@@ -253,16 +253,16 @@ class Memory(Tables):
                     waiter.set_result(None)
 
     def _notify(self, events: Sequence[Event]) -> None:
-        if events:
-            for listener in tuple(self._listeners):
-                listener(events)
+        if not events:
+            return
+        for listener in tuple(self._listeners):
+            listener(events)
         changed = {base for event in events for base in type(event.object).__mro__}
         for woken, (kinds, only_if) in self._sleepers.items():
-            if not changed.isdisjoint(kinds) and (
-                only_if is None
-                or any(
-                    isinstance(event.object, kinds) and only_if(event, self) for event in events
-                )
+            if changed.isdisjoint(kinds) or woken.is_set():
+                continue
+            if only_if is None or any(
+                isinstance(event.object, kinds) and only_if(event, self) for event in events
             ):
                 woken.set()
 
