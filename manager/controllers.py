@@ -247,6 +247,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
             *(DnsZone, DnsZoneState, PendingTakeOver),
         ),
         only_if=affects_plan,
+        batch_seconds=0.1,
         retry=Backoff(first=2.0, cap=30.0),
         needed_if=_has_ingress_settings,
         imports=("manager.ingress.certificates.issuer",),
