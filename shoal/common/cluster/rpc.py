@@ -53,6 +53,7 @@ Request_contra = TypeVar("Request_contra", contravariant=True)
 
 MAX_MESSAGE_BYTES = 16 * 1024 * 1024
 """Sized for the largest message: the complete assignments of a full node."""
+_WINDOW_BYTES = 4 * 1024 * 1024
 
 EVERY_ROLE = frozenset(Role)
 MANAGERS = frozenset({Role.MANAGER})
@@ -102,6 +103,10 @@ _OPTIONS = (
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
+    # A fixed flow control window. To size one, gRPC would ping after heartbeats, and each ping
+    # wakes its threads on both sides about twenty times.
+    ("grpc.http2.bdp_probe", 0),
+    ("grpc.http2.lookahead_bytes", _WINDOW_BYTES),
 )
 _SERVER_OPTIONS = (
     *_OPTIONS,

@@ -3,7 +3,7 @@
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from datetime import timedelta
 from typing import Any
 
@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 import pytest
 
+from shoal.common.aio.concurrent import run_all
 from shoal.common.cluster.rpc import (
     CODE_OF_ERROR,
     ERROR_OF_CODE,
@@ -382,3 +383,33 @@ async def test_exceeded_deadline_raises_unavailable_and_cancels_handler(lab: Lab
             await ended.wait()
     finally:
         await made.stop(0)
+
+
+async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
+    reads = 0
+
+    async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+        nonlocal reads
+        with closing(sink), suppress(ConnectionError):
+            while data := await source.read(1 << 16):
+                reads += 1
+                sink.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        answers, requests = await asyncio.open_connection(*lab.address.split(":"))
+        await run_all([copy(reader, requests), copy(answers, writer)])
+
+    async with await asyncio.start_server(relay, "127.0.0.1") as listening:
+        address = f"127.0.0.1:{listening.sockets[0].getsockname()[1]}"
+        async with channel(address, lab.trust.identity("n2", Role.WORKER)) as connection:
+            stream = connection.stream_stream("/test.Door/Talk")()
+
+            async def exchange() -> int:
+                before = reads
+                await stream.write(b"heartbeat")
+                await stream.read()
+                await asyncio.sleep(0.3)  # longer than gRPC's first pauses between pings
+                return reads - before
+
+            counts = [await exchange() for _ in range(5)]
+    assert counts[2:] == [2, 2, 2]
