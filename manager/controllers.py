@@ -410,7 +410,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "raft log",
         Scope.MANAGER,
-        lambda m, _: raft_log.RaftLog(m.kv).reconcile,
+        lambda m, _: raft_log.RaftLog(m.kv, m.memory).reconcile,
         start_after=raft_log.CHECK_SECONDS,
         retry=_every(raft_log.CHECK_SECONDS),
     ),

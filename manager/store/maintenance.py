@@ -18,6 +18,7 @@ from manager.store.codec import encode
 from manager.store.keys import DEFRAGMENTING_KEY, usage_key
 from manager.store.kv import KV, Compacted, CreateRevisionIs, Put, Status
 from manager.store.memory import Memory
+from manager.store.usage_readings import UsageReadings
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
@@ -72,7 +73,7 @@ class Maintenance:
         self._lease = lease
         self._free_disk = free_disk
         self._measured: StoreUsage | None = None
-        self._measure_at = 0.0
+        self._readings = UsageReadings(memory, MEASURE_SECONDS)
         self._published: tuple[int, float] | None = None
         self._revisions: deque[tuple[float, int]] = deque()  # (time, the store's revision then)
         self._compacted = 0
@@ -115,10 +116,10 @@ class Maintenance:
 
     async def _usage(self, status: Status) -> StoreUsage:
         """Return the usage from `status`, with a periodically refreshed quota."""
-        now = monotonic()
-        if self._measured is None or now >= self._measure_at:
+        if self._measured is None or self._readings.is_due():
+            revision = self._memory.revision
             self._measured = await self._store.usage()
-            self._measure_at = now + MEASURE_SECONDS
+            self._readings.note(revision)
         usage = replace(self._measured, file=status.db_size, data=status.db_size_in_use)
         return within_disk(usage, self._free_disk())
 

@@ -11,6 +11,8 @@ import asyncio
 import structlog
 
 from manager.store.kv import KV, DeleteRange
+from manager.store.memory import Memory
+from manager.store.usage_readings import UsageReadings
 
 _log = structlog.get_logger(__name__)
 
@@ -36,12 +38,17 @@ _NO_KEY = b"nothing"
 class RaftLog:
     """Trims etcd's Raft log if this manager's member is the Raft leader."""
 
-    def __init__(self, store: KV) -> None:
+    def __init__(self, store: KV, memory: Memory) -> None:
         self._store = store
+        self._memory = memory
+        self._readings = UsageReadings(memory)
         self._bytes_behind_snapshot: int | None = None  # the log's size when this last ran
 
     async def reconcile(self) -> float:
-        await self.check()
+        if self._readings.is_due():
+            revision = self._memory.revision
+            await self.check()
+            self._readings.note(revision)
         return CHECK_SECONDS
 
     async def check(self) -> None:

@@ -10,8 +10,10 @@ from typing_extensions import override
 from manager.store import kv
 from manager.store.codec import decode
 from manager.store.keys import usage_key
-from manager.store.maintenance import CHECK_SECONDS, Maintenance
+from manager.store.maintenance import CHECK_SECONDS, MEASURE_SECONDS, Maintenance
 from manager.store.raft_log import KEPT_ENTRIES, MIN_HEAP_BYTES, SNAPSHOT_ENTRIES, RaftLog
+from manager.store.usage_readings import IDLE_SECONDS
+from shoal.common.aio.concurrent import alongside
 from shoal.model.ids import NodeID
 from shoal.model.store_usage import MIB, StoreUsage
 from tests.controllers import run_controller
@@ -156,14 +158,16 @@ async def test_member_usage_is_published_to_all_managers() -> None:
 
 
 class Grown(SimulatedKV):
-    """A member with memory and log sizes that the test sets. It counts writes."""
+    """A member with memory and log sizes that the test sets. It counts writes and readings."""
 
     heap = 10 * MIB
     log = 0
     entries = 0
+    readings = 0
 
     @override
     async def usage(self) -> StoreUsage:
+        self.readings += 1
         return StoreUsage(quota=QUOTA, file=0, data=0, heap=self.heap, log=self.log)
 
     @override
@@ -189,7 +193,7 @@ async def moved(log: RaftLog, store: Grown) -> bool:
 async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
-        log = RaftLog(store)
+        log = RaftLog(store, made.memory)
         before = made.etcd.state.revision
         assert not await moved(log, store)
         store.heap = 2 * MIN_HEAP_BYTES
@@ -208,8 +212,28 @@ async def test_raft_log_is_advanced_again_after_etcd_restarts() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
         store.heap, store.log = 2 * MIN_HEAP_BYTES, 10 * MIN_HEAP_BYTES
-        log = RaftLog(store)
+        log = RaftLog(store, made.memory)
         assert await moved(log, store)
         store.log = 1000
         assert await moved(log, store)
         assert not await moved(log, store)
+
+
+@pytest.mark.parametrize("controller", ["store maintenance", "raft log"])
+async def test_metrics_of_an_idle_store_are_read_rarely(controller: str) -> None:
+    async with simulated_store() as made:
+        store = Grown(made.etcd)
+        work = (
+            RaftLog(store, made.memory)
+            if controller == "raft log"
+            else Maintenance(store, made.memory, NodeID("m1"), lambda: None, lambda: 1 << 40)
+        )
+        run = run_controller(controller, store, made.memory, lambda _: work.reconcile)
+        async with alongside(run):
+            await asyncio.sleep(IDLE_SECONDS / 2)
+            assert store.readings == 1
+            await asyncio.sleep(IDLE_SECONDS)
+            assert store.readings == 2
+            await fill(made, MIB)
+            await asyncio.sleep(MEASURE_SECONDS)
+            assert store.readings == 3
