@@ -92,7 +92,10 @@ class ChartFile:
         return {_HEADER.unpack(head)[1] for head in heads if len(head) == _HEADER.size}
 
     def _open(self) -> FileIO:
-        return FileIO(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600), "r+")
+        file = FileIO(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600), "r+")
+        # Readahead would cache the file in large pages, and each slot's write would dirty one.
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        return file
 
 
 def _rows(slot: bytes, minute: int) -> bytes | None:

@@ -153,3 +153,17 @@ def test_requests_are_summed_across_routers_and_traefik_restarts() -> None:
     assert add(1, http=2, https=5, auth=7) == {("my_web", "200"): 7}
     assert add(1, https=6) == {("my_web", "200"): 8}
     assert add(2, https=9) == {("my_web", "200"): 17}
+
+
+def test_writing_a_minute_dirties_few_pages(tmp_path: Path) -> None:
+    def dirtied() -> int:
+        return int(
+            Path("/proc/thread-self/io").read_text().split("\nwrite_bytes:")[1].split()[0]
+        )
+
+    file = ChartFile(tmp_path / "charts")
+    file.reserve()
+    file.indexes()
+    before = dirtied()
+    file.write(900, {HOST: Usage()})
+    assert dirtied() - before <= 128 << 10
