@@ -19,7 +19,7 @@ MANY_STARTS = 6
 SPACING_SECONDS = 0.2
 """The time between updates while `MANY_STARTS` tasks are starting; no task's end waits."""
 STEP_SECONDS = 0.1
-"""How long a status before RUNNING waits, unless another status is sent."""
+"""How long a status before RUNNING waits for the task's next one, unless another is sent."""
 _TIMER_SLACK = 0.001  # the loop rounds its timers
 _STARTING = frozenset({TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING})
 
@@ -37,10 +37,10 @@ class Reports:
         self._spaced_until = self._waits_until = -math.inf
         self.wake: Callable[[], None] | None = None
 
-    def put(self, task: TaskID, status: TaskStatus) -> None:
-        """Set a task's newest status."""
+    def put(self, task: TaskID, status: TaskStatus, *, is_held: bool = False) -> None:
+        """Set a task's newest status. `is_held`: its next step needs the leader's decision."""
         due = self.due
-        if status.state >= TaskState.RUNNING:
+        if is_held or status.state >= TaskState.RUNNING:
             self._waits_until = -math.inf
         elif not self._waiting:
             self._waits_until = monotonic() + STEP_SECONDS

@@ -298,7 +298,8 @@ class Worker:
 
     def _on_status(self, task: TaskID, status: TaskStatus) -> None:
         self._statuses[task] = status
-        self._reports.put(task, status)
+        manager = self._managers.get(task)
+        self._reports.put(task, status, is_held=manager is not None and manager.is_held)
         if status.state > TaskState.RUNNING:
             self._ended.set()
         self._unsaved.set()

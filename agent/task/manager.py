@@ -69,9 +69,14 @@ class TaskManager:
     def status(self) -> TaskStatus:
         return self._status
 
+    @property
+    def is_held(self) -> bool:
+        """Whether the task is prepared, and waits for the leader to let it start."""
+        return self._status.state is self._task.desired_state is TaskState.READY
+
     def update(self, task: AssignedTask) -> None:
         """Update the task's assignment, unless its desired state would go backwards."""
-        if task.desired_state >= self._task.desired_state:
+        if task is not self._task and task.desired_state >= self._task.desired_state:
             self._task = task
             self._changed.set()
 

@@ -1,14 +1,21 @@
 """A session combines the statuses of starting tasks, and delays no others."""
 
 import asyncio
+import random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from agent.cluster.journal import NO_STAMP, Journal
 from agent.cluster.status_report import MANY_STARTS, SPACING_SECONDS, STEP_SECONDS, Reports
+from agent.cluster.worker import Worker
 from proto import dispatcher_pb2
+from shoal.common.clock import SystemClock, monotonic
+from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
+from tests.doubles.fake_controller import FakeHost
 from tests.polling import until
 from tests.unit.agent.cluster.test_session import Host, Wire, talking
 
@@ -96,3 +103,28 @@ async def test_steps_of_a_quick_start_are_one_update(last, seconds):
         await until(lambda: wire.updates == [["1"]], pause=0)
 
     await talking(wire, Host(), reports, test)
+
+
+@pytest.mark.parametrize(("desired", "is_due"), [("READY", True), ("RUNNING", False)])
+async def test_prepared_task_is_reported_at_once_if_it_may_not_start(tmp_path, desired, is_due):
+    reports, host, due = Reports(), FakeHost(SystemClock()), {}
+    worker = Worker(
+        Journal(tmp_path), host, Mock(), AsyncMock(), reports, SystemClock(), random.Random(1)
+    )
+    put_status = reports.put
+
+    def put_and_look(task, status, **more):
+        put_status(task, status, **more)
+        due[status.state] = reports.due <= monotonic()
+
+    reports.put = put_and_look
+    task = AssignedTask(
+        id="t", service_id="s", service_name="s", name="t", desired_state=TaskState[desired]
+    )
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(worker.run())
+        await worker.apply(NO_STAMP, Assignments(tasks={task.id: task}))
+        await until(lambda: TaskState.READY in due)
+        running.cancel()
+    assert not due[TaskState.PREPARING]
+    assert due[TaskState.READY] is is_due
