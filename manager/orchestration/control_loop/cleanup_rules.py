@@ -45,9 +45,9 @@ def nodes_of_tasks(view: View) -> Iterable[str]:
     return found
 
 
-@on_change_of(Cluster, Node, ServiceVersion, Service, Task)
-def reaper(event: Event, view: View) -> Iterable[str]:
-    """Wake a service whose tasks may have ended, or whose tasks' node was removed."""
+@on_change_of(Cluster, Node, ServiceVersion)
+def _history(event: Event, view: View) -> Iterable[str]:
+    """Wake a service whose history limit or specs changed, or whose tasks' node was removed."""
     match event.object:
         case Cluster():
             return service_rules.all_services(view)
@@ -56,7 +56,10 @@ def reaper(event: Event, view: View) -> Iterable[str]:
         case ServiceVersion():
             return (event.object.service_id,)
         case _:
-            return service_rules.service_or_tasks(event, view)
+            return ()
+
+
+reaper = service_rules.service_or_tasks | _history
 
 
 def payload_ids(view: View) -> Iterable[str]:

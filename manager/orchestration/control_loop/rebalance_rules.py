@@ -13,7 +13,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node
 from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.rollouts import AppRollout
 from shoal.model.shutdowns import NodeShutdown
@@ -22,8 +22,8 @@ from shoal.model.volumes.locations import NodeVolumeDetails
 _OF_APPS = (RebalancedServices, AppRollout, AppPlacement, PortAddresses)
 
 
-@on_change_of(Service, Task, Node, NodeShutdown, NodeVolumeDetails, TaskMoves, *_OF_APPS)
-def rebalanced(event: Event, view: View) -> Iterable[str]:
+@on_change_of(Node, NodeShutdown, NodeVolumeDetails, TaskMoves, *_OF_APPS)
+def _room_to_move(event: Event, view: View) -> Iterable[str]:
     """Wake the services whose tasks the change may let move."""
     changed, owner = event.object, event.object.id.partition("/")[2]
     if isinstance(changed, TaskMoves):
@@ -34,6 +34,7 @@ def rebalanced(event: Event, view: View) -> Iterable[str]:
         return all_services(view) if node_changed(event) else ()
     if isinstance(changed, NodeVolumeDetails):
         return {t.service_id: None for t in view.tasks_of_node(NodeID(owner)) if t.service_id}
-    if isinstance(changed, _OF_APPS):
-        return [service.id for service in view.services_of_app(owner)]
-    return service_or_tasks(event, view)
+    return [service.id for service in view.services_of_app(owner)]
+
+
+rebalanced = service_or_tasks | _room_to_move

@@ -13,6 +13,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.defaults import is_global, is_job, mounts_in
+from shoal.model.ids import ServiceID
 from shoal.model.objects import (
     Cluster,
     Node,
@@ -96,12 +97,14 @@ def service_or_tasks(event: Event, view: View) -> Iterable[str]:
     return (event.object.id, *linked)
 
 
-@on_change_of(Service, Task, PendingTakeOver)
-def timetable(event: Event, view: View) -> Iterable[str]:
-    """Wake as `service_or_tasks`, and all services when the cluster takes over."""
-    if isinstance(event.object, PendingTakeOver):
-        return all_services(view)
-    return service_or_tasks(event, view)
+@on_change_of(PendingTakeOver)
+def _take_over(event: Event, view: View) -> Iterable[str]:
+    """Wake all services when the cluster takes over."""
+    del event
+    return all_services(view)
+
+
+timetable = service_or_tasks | _take_over
 
 
 @on_change_of(Service, Task)
@@ -121,56 +124,66 @@ def service_of(task: Task) -> Iterable[str]:
     return (task.service_id,) if task.service_id else ()
 
 
-@on_change_of(Service, Task, Node)
-def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
-    """Wake a service when it, one of its tasks or one of their nodes changes."""
-    if isinstance(event.object, Node):
-        if not node_changed(event):
-            return ()
-        return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
-    return service_or_tasks(event, view)
+@on_change_of(Node)
+def _services_on_node(event: Event, view: View) -> Iterable[str]:
+    if not node_changed(event):
+        return ()
+    return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
 
 
-@on_change_of(Service, Task, Node)
-def held_tasks(event: Event, view: View) -> Iterable[str]:
-    """Wake as `tasks_or_their_node`, and the services that may wait for another's mounts."""
+tasks_or_their_node = service_or_tasks | _services_on_node
+"""Wakes a service when it, one of its tasks or one of their nodes changes."""
+
+
+@on_change_of(Service, Task)
+def _held_neighbours(event: Event, view: View) -> Iterable[str]:
+    """Wake the services that may wait for another's mounts."""
     changed = event.object
     if isinstance(changed, Task):
-        writers = [changed] if task_changed(event) else []
+        nodes = [changed.node_id] if _may_write(changed) and task_changed(event) else []
     else:
-        writers = (
-            list(view.tasks_of_service(changed.id)) if isinstance(changed, Service) else []
-        )
-    nodes = dict.fromkeys(
-        task.node_id
-        for task in writers  # a removed one may have anonymous volumes
-        if task.node_id
-        and (mounts_in(task.service_spec) or task.desired_state is TaskState.REMOVE)
-    )
-    neighbours = (task for node in nodes for task in view.tasks_of_node(node))
-    held = (task.service_id for task in neighbours if task.desired_state is TaskState.READY)
-    return (*tasks_or_their_node(event, view), *held)
+        writers = view.tasks_of_service(ServiceID(changed.id))
+        nodes = list(dict.fromkeys(task.node_id for task in writers if _may_write(task)))
+    return [
+        task.service_id
+        for node in nodes
+        if node
+        for task in view.tasks_of_node(node)
+        if task.desired_state is TaskState.READY
+    ]
 
 
-@on_change_of(Service, Task, Node)
-def prepared_task(event: Event, view: View) -> Iterable[str]:
-    """Wake as `tasks_or_their_node`, and for each status of a task that is prepared first."""
+def _may_write(task: Task) -> bool:
+    """Whether the task has mounts. A removed one may have anonymous volumes."""
+    return bool(mounts_in(task.service_spec)) or task.desired_state is TaskState.REMOVE
+
+
+held_tasks = tasks_or_their_node | _held_neighbours
+
+
+@on_change_of(Task)
+def _prepared_first(event: Event, view: View) -> Iterable[str]:
+    """Wake a service for each status of a task that is prepared first."""
+    del view
     task = event.object
     if isinstance(task, Task) and parse_cause(task.reason).kind is Why.IMAGE_FIRST:
         return service_of(task)
-    return tasks_or_their_node(event, view)
+    return ()
 
 
-@on_change_of(Service, Task, Node, NodeShutdown)
-def tasks_or_any_node(event: Event, view: View) -> Iterable[str]:
-    """Wake as `tasks_or_their_node`, and the services that may need any changed node."""
+prepared_task = tasks_or_their_node | _prepared_first
+
+
+@on_change_of(Node, NodeShutdown)
+def _services_for_any_node(event: Event, view: View) -> Iterable[str]:
+    """Wake the services that may need any changed node."""
     if isinstance(event.object, NodeShutdown):
         return all_services(view) if event.before is None or event.after is None else ()
-    if not isinstance(event.object, Node):
-        return service_or_tasks(event, view)
     services = view.services() if node_changed(event) else ()
-    others = [s.id for s in services if is_global(s.spec) or is_job(s.spec) or s.update]
-    return (*tasks_or_their_node(event, view), *others)
+    return [s.id for s in services if is_global(s.spec) or is_job(s.spec) or s.update]
+
+
+tasks_or_any_node = tasks_or_their_node | _services_for_any_node
 
 
 @on_change_of(Node)
@@ -205,8 +218,9 @@ def scheduler(event: Event, view: View) -> Iterable[str]:
     elif isinstance(event.object, Task):
         after = event.after
         pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
-        is_linked = bool(sidecar_rules.affected_services(event, view))
-        relevant = pending or is_linked or task_changed(event)
+        relevant = (
+            pending or task_changed(event) or bool(sidecar_rules.affected_services(event, view))
+        )
     else:
         relevant = True
     return (ALL,) if relevant and view.has_pending_tasks else ()

@@ -15,26 +15,34 @@ ALL = ""
 
 
 class WakeRule(msgspec.Struct, frozen=True):
-    """Maps events on objects of the given `kinds` to the keys to reconcile."""
+    """Maps events to the keys to reconcile. Each part handles the events of some kinds.
 
-    kinds: tuple[type[Object], ...]
-    find_keys: FindKeys
+    `a | b` wakes the keys of both. The loop runs a part once for all rows that share it.
+    """
+
+    parts: tuple[tuple[tuple[type[Object], ...], FindKeys], ...]
 
     def __call__(self, event: Event, view: View) -> Iterable[str]:
-        return self.find_keys(event, view) if isinstance(event.object, self.kinds) else ()
+        changed = event.object
+        found = (find(event, view) for kinds, find in self.parts if isinstance(changed, kinds))
+        return [key for keys in found for key in keys]
+
+    def __or__(self, other: "WakeRule") -> "WakeRule":
+        return WakeRule(self.parts + other.parts)
 
 
 def on_change_of(*kinds: type[Object]) -> Callable[[FindKeys], WakeRule]:
     """Decorate a function as the wake rule for events on these kinds."""
-    return lambda find_keys: WakeRule(kinds, find_keys)
+    return lambda find_keys: WakeRule(((kinds, find_keys),))
 
 
 def rules_for(kind: type[Object], rules: Sequence[WakeRule]) -> dict[FindKeys, list[int]]:
-    """Map each wake rule for an object type to the table rows that use it."""
+    """Map each part of the wake rules for an object type to the table rows that use it."""
     found: dict[FindKeys, list[int]] = {}
     for position, rule in enumerate(rules):
-        if issubclass(kind, rule.kinds):
-            found.setdefault(rule.find_keys, []).append(position)
+        for kinds, find_keys in rule.parts:
+            if issubclass(kind, kinds):
+                found.setdefault(find_keys, []).append(position)
     return found
 
 
