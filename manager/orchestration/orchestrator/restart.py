@@ -55,13 +55,21 @@ TOO_MANY = "one task too many in its slot"
 
 def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
     """Return the changes, if any, that give a slot a running task."""
-    if awaits_report_until(make, tasks) is not None:
+    if not _may_need_change(make.view, tasks) or awaits_report_until(make, tasks) is not None:
         return []
     lost = lost_task_to_keep(make, tasks)
     others = [task for task in tasks if task is not lost]
     if lost is None or has_successor(make, lost, others):
         return _heal_tasks(make, slot_key, others)
     return create_successor(make, slot_key, lost, others)
+
+
+def _may_need_change(view: View, tasks: Sequence[Task]) -> bool:
+    """False if the slot wants at most one task, which is alive and can stay on its node."""
+    wanted = [task for task in tasks if task.wanted]
+    return len(wanted) > 1 or any(
+        task.ended or why_it_must_leave(view, task) is not None for task in wanted
+    )
 
 
 def _heal_tasks(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:

@@ -75,7 +75,7 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     replacement that failed beside an active task is kept too, or it would be retried
     immediately.
     """
-    if limit < 0:
+    if limit < 0 or len(slot) <= limit:
         return ()
     attempts = restart_rule(service.spec).max_attempts
     keep = max(limit, attempts + 1) if attempts else limit

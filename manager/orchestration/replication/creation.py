@@ -50,7 +50,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             groups.append(Group(tuple(made), f"create replicated volume {', '.join(names)}"))
             break
         cause = Why.VOLUME_NOT_CREATED(", ".join(names), inner=parse_cause(made))
-        groups += keep_pending(task, cause, now)
+        groups += keep_pending([task], cause, now)
     return Decision(groups=tuple(groups))
 
 

@@ -111,15 +111,16 @@ def assigned_nodes(groups: Iterable[Group], tasks: Sequence[Task]) -> dict[TaskI
     }
 
 
-def keep_pending(task: Task, cause: StoredCause, now: datetime) -> Iterable[Group]:
-    """Keep the task PENDING with a reason; write nothing if it is unchanged."""
-    if task.status.err == (why := cause.text):
-        return
+def keep_pending(tasks: Iterable[Task], cause: StoredCause, now: datetime) -> Iterable[Group]:
+    """Keep the tasks PENDING with a reason; write nothing for those that have it."""
+    why = cause.text
     status = TaskStatus(
         state=TaskState.PENDING, timestamp=now, message=f"{PENDING_MESSAGE}: {why}", err=why
     )
-    changed = msgspec.structs.replace(task, status=status, updated_at=now)
-    yield Group((Update(changed),), reason=why)
+    for task in tasks:
+        if task.status.err != why:
+            changed = msgspec.structs.replace(task, status=status, updated_at=now)
+            yield Group((Update(changed),), reason=why)
 
 
 class SchedulingPass:
@@ -153,8 +154,7 @@ class SchedulingPass:
         except Exception as error:  # noqa: BLE001 - one service's error must not stop the others
             self.failures.append(Failure(tasks[0].service_id, error))
             why = Why.DECIDER_FAILED("the scheduler", repr(error))
-            for task in tasks:
-                yield from self._keep_pending(task, why)
+            yield from keep_pending(tasks, why, self._now)
 
     def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Place the pending tasks of one (service, spec version).
@@ -191,7 +191,7 @@ class SchedulingPass:
         for task in tasks:
             target = None if self._trial else target_of(self._view, task)
             groups = list(place([task], (*filters, only_on(target)))) if target else []
-            if assigned_nodes(groups, [task]):
+            if groups and assigned_nodes(groups, [task]):
                 yield from groups
             else:
                 others.append(task)
@@ -394,9 +394,7 @@ class SchedulingPass:
                     tree.add_all(list(islice(filterfalse(refused, candidates), enough)))
                     node = tree.pop_best()
             if node is None:
-                why = explain(refusals)
-                for waiting in tasks[position:]:
-                    yield from self._keep_pending(waiting, why)
+                yield from keep_pending(tasks[position:], explain(refusals), self._now)
                 return
             yield from self._assign(task, node, demand, tasks_per_node)
             tree.count_task(node)
@@ -502,7 +500,7 @@ class SchedulingPass:
             )
 
     def _keep_pending(self, task: Task, why: StoredCause) -> Iterable[Group]:
-        return keep_pending(task, why, self._now)
+        return keep_pending([task], why, self._now)
 
 
 def _spreads(task: Task, demand: Demand) -> bool:
