@@ -48,6 +48,9 @@ class FailingKeys:
     def __init__(self) -> None:
         self._failing: dict[tuple[int, str], _Failing] = {}
 
+    def __contains__(self, of: tuple[int, str]) -> bool:
+        return of in self._failing
+
     def add_earlier(self, position: int, key: str) -> None:
         """Add a key that failed under an earlier leader."""
         self._failing[position, key] = _Failing(RETRY_BACKOFF.without_jitter(), None)

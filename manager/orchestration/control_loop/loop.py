@@ -14,7 +14,7 @@ is retried later.
 """
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from functools import partial
@@ -52,11 +52,13 @@ RETRY_SECONDS = 0.2
 _MANY_TASKS = 1000
 """A decision on this many tasks takes 20 ms, so it runs in a thread."""
 MAX_GROUPS = 250
-"""Maximum change groups per pass, since managers apply them without yielding."""
+"""Maximum change groups per pass, since managers apply them without yielding.
+
+A group does not count if the pass has already changed its objects: it adds no write.
+"""
 BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
-"""After this many passes within this time, the loop sleeps after each pass. A stream of changes
-is then batched into fewer passes and commits, which is much cheaper; a single change never
-waits.
+"""After this many needless passes within this time, the loop sleeps after each. A stream of
+changes that need no decision is then batched into fewer passes, which is much cheaper.
 """
 
 
@@ -81,6 +83,29 @@ class Committer(Protocol):
     async def commit(self, groups: Sequence[Group]) -> Outcome:
         """Write the groups. Raises `Unavailable` unless all are known to be written."""
         ...
+
+
+class _Room:
+    """Limits the groups of one pass to `MAX_GROUPS`."""
+
+    def __init__(self) -> None:
+        self._left = MAX_GROUPS
+        self._changed: set[str] = set()
+
+    @property
+    def is_used_up(self) -> bool:
+        return not self._left
+
+    def take(self, groups: Sequence[Group]) -> Sequence[Group]:
+        """Return the groups that still fit, from the first on."""
+        for position, group in enumerate(groups):
+            objects = {change.object.id for change in group.changes}
+            if group.records or not objects <= self._changed:
+                if self.is_used_up:
+                    return groups[:position]
+                self._left -= 1
+                self._changed |= objects
+        return groups
 
 
 class ControlLoop:
@@ -118,12 +143,14 @@ class ControlLoop:
                 for key in row.error_field.keys_with_error(self._memory):
                     self._failing_keys.add_earlier(position, key)
             self._woken.set()
+            has_decided = False
             while True:
                 await self._wait()
-                started = monotonic()
-                await self._pass()
+                started, follows_commit = monotonic(), has_decided
+                has_decided = await self._pass()
                 self._statistics.add_pass(monotonic() - started)
-                await self._rest_if_busy(started)
+                if not (has_decided or follows_commit):
+                    await self._rest_if_busy(started)
         finally:
             stop_listening()
 
@@ -175,12 +202,21 @@ class ControlLoop:
             self._woken.clear()
             await wait_for_event(self._woken, self._timers.seconds_until_next(now))
 
-    async def _pass(self) -> None:
+    async def _pass(self) -> bool:
+        """Decide and commit; return whether there was anything to write."""
         async with self._memory.changing:
             groups, origins, woken = await self._decide()
         self._woken.clear()
-        if not groups:
-            return
+        if groups:
+            await self._commit(groups, origins, woken)
+        return bool(groups)
+
+    async def _commit(
+        self,
+        groups: Sequence[Group],
+        origins: Sequence[tuple[int, str]],
+        woken: Sequence[tuple[int, str]],
+    ) -> None:
         try:
             outcome = await self._committer.commit(groups)
         except Unavailable as error:
@@ -238,7 +274,7 @@ class ControlLoop:
 
     async def _decide(self) -> tuple[list[Group], list[tuple[int, str]], list[tuple[int, str]]]:
         """Run the deciders; return (changes, each change's origin, all visited keys)."""
-        draft, pace = Draft(self._memory), Pace()
+        draft, pace, room = Draft(self._memory), Pace(), _Room()
         now = self._clock.now()
         groups: list[Group] = []
         origins: list[tuple[int, str]] = []
@@ -247,32 +283,37 @@ class ControlLoop:
         for position, row in enumerate(self._table):
             dirty = self._dirty[position]
             for key in tuple(dirty):
-                if len(groups) == MAX_GROUPS:
-                    return groups, origins, visited
+                if room.is_used_up and (position, key) in self._failing_keys:
+                    return groups, origins, visited  # its error is cleared only once
                 del dirty[key]
                 visited.append((position, key))
                 if key not in is_slow:
                     is_slow[key] = _tasks_behind(self._memory, key) >= _MANY_TASKS
-                if is_slow[key]:  # memory must not change until the thread has finished
-                    decide = partial(self._decide_key, (position, key), draft, now)
-                    decision = await uninterrupted(asyncio.to_thread(decide))
-                else:
-                    decision = self._decide_key((position, key), draft, now)
+                decide = partial(self._decide_key, (position, key), draft, now)
+                decision = await _in_thread(decide) if is_slow[key] else decide()
                 if decision.wake_at is not None:
                     self._timers.set((position, key), decision.wake_at)
-                room = MAX_GROUPS - len(groups)
-                if len(decision.groups) > room:
+                taken = room.take(decision.groups)
+                if len(taken) < len(decision.groups) or len(taken) > MAX_GROUPS:
                     dirty[key] = None  # the next pass decides on the rest
-                for group in decision.groups[:room]:
+                for group in taken:
                     groups.append(group)
                     origins.append((position, key))
                     for event in draft.apply(group.changes):
                         self._wake_rows(event, draft, first=position + 1)
-                    self._statistics.decisions[row.name] += 1
-                    _log.info("decided", row=row.name, key=key, reason=group.reason)
                     await pace.pause()
+                self._record(row, key, taken)
+                if key in dirty:
+                    return groups, origins, visited
                 await pace.pause()
         return groups, origins, visited
+
+    def _record(self, row: Row, key: str, groups: Sequence[Group]) -> None:
+        """Count a decision's groups, and log one line for each of their reasons."""
+        if groups:
+            self._statistics.decisions[row.name] += len(groups)
+            for reason, count in Counter(group.reason for group in groups).items():
+                _log.info("decided", row=row.name, key=key, reason=reason, groups=count)
 
     def _decide_key(self, of: tuple[int, str], draft: Draft, now: datetime) -> Decision:
         """Run a row's decider on a key. If it raises, return changes that show the error."""
@@ -303,6 +344,11 @@ class ControlLoop:
         name = self._table[position].name
         self._statistics.errors += 1
         _log.error("decider failed", row=name, key=about or key, again=wake, exc_info=error)
+
+
+async def _in_thread(decide: Callable[[], Decision]) -> Decision:
+    """Memory must not change until the thread has finished, so a cancellation waits for it."""
+    return await uninterrupted(asyncio.to_thread(decide))
 
 
 def _tasks_behind(memory: Memory, key: str) -> int:

@@ -153,7 +153,7 @@ TABLE: tuple[Row, ...] = (
         "replicated",
         service_rules.tasks_or_their_node,
         service_rules.all_services,
-        replicated_mode.decide,
+        partial(replicated_mode.decide, most_new=MAX_GROUPS),
         UPDATE_MESSAGE,
     ),
     Row(

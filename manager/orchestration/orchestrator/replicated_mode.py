@@ -6,6 +6,7 @@ the most tasks of this service. A sleeping service keeps its slots with their st
 a stopped one does.
 """
 
+import sys
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
@@ -30,8 +31,13 @@ ASLEEP = "its service is asleep"
 TasksBySlot = dict[SlotKey, list[Task]]
 
 
-def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Bring one replicated service to its number of slots, and replace tasks that ended."""
+def decide(
+    view: View, key: str, now: datetime, ids: IdSource, most_new: int = sys.maxsize
+) -> Decision:
+    """Bring one replicated service to its number of slots, and replace tasks that ended.
+
+    Fills at most `most_new` slots; their tasks wake the decider for the others.
+    """
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.REPLICATED:
         return NOTHING
@@ -57,7 +63,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for slot_key, tasks in occupied.items():
         if slot_key not in removed:
             groups.extend(heal(make, slot_key, tasks))
-    groups.extend(_fill(make, tasks_by_slot, occupied, replicas - len(occupied)))
+    groups.extend(_fill(make, tasks_by_slot, occupied, min(replicas - len(occupied), most_new)))
     free = [
         slot_key
         for slot_key in tasks_by_slot

@@ -4,12 +4,20 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.control_loop import failing_keys
-from manager.orchestration.control_loop.loop import MAX_GROUPS, RETRY_SECONDS, ControlLoop, Row
+from manager.orchestration.control_loop.loop import (
+    BUSY_PASSES,
+    MAX_GROUPS,
+    REST_SECONDS,
+    RETRY_SECONDS,
+    ControlLoop,
+    Row,
+)
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.store import keys
@@ -98,6 +106,82 @@ async def test_thousands_of_tasks_are_written_in_batches() -> None:
             tasks = list(made.memory.tasks())
             assert [task.status.state for task in tasks] == [S.ASSIGNED] * 3 * MAX_GROUPS
             assert max(pieces) <= MAX_GROUPS
+
+
+async def test_each_task_of_a_large_service_is_written_once() -> None:
+    async with simulated_store() as made:
+        await cluster(made, "n1")
+        async with leading(made):
+            events: list[Event] = []
+            made.memory.listen(events.extend)
+            await made.create(make_service("s1", make_spec(replicas=2 * MAX_GROUPS + 1)))
+            await asyncio.sleep(60)
+    states = [e.object.status.state for e in events if isinstance(e.object, Task)]
+    assert states == [S.ASSIGNED] * (2 * MAX_GROUPS + 1)
+
+
+async def test_later_row_waits_for_groups_that_did_not_fit() -> None:
+    seen: list[int] = []
+    names = [f"t{number}" for number in range(MAX_GROUPS + 1)]
+
+    def create(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+        missing = [name for name in names if view.task(TaskID(name)) is None]
+        return Decision(groups=tuple(Group((Create(make_task(name)),)) for name in missing))
+
+    def count(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+        seen.append(len(list(view.tasks())))
+        return NOTHING
+
+    async with simulated_store() as made:
+        await made.create(make_node("n1"))
+        async with leading(made, one_row(create) + one_row(count)):
+            await asyncio.sleep(1)
+    assert seen == [len(names)]
+
+
+async def test_decision_is_logged_once_for_each_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.orchestration.control_loop.loop._log", log := Mock())
+    async with simulated_store() as made:
+        await cluster(made, "n1")
+        async with leading(made):
+            await made.create(make_service("s1", make_spec(replicas=50)))
+            await asyncio.sleep(1)
+    logs = [call.kwargs for call in log.info.call_args_list]
+    assert [line["groups"] for line in logs if line.get("row") == "replicated"] == [50]
+
+
+async def test_chain_of_decisions_does_not_rest() -> None:
+    def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+        node = view.node(NodeID(key))
+        if node is None or node.message != "asks":
+            return NOTHING
+        return Decision(groups=(Group((Update(with_message(node, "answered")),)),))
+
+    async with simulated_store() as made:
+        await made.create(make_node("n1"))
+        async with leading(made, one_row(decide)):
+            for _ in range(5 * BUSY_PASSES):
+                await made.write(Update(with_message(made.memory.nodes()[0], "asks")))
+                await asyncio.sleep(REST_SECONDS / 4)
+                assert made.memory.nodes()[0].message == "answered"
+
+
+async def test_stream_of_changes_without_decisions_shares_passes() -> None:
+    seen: list[str] = []
+
+    def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+        seen.append(view.nodes()[0].message)
+        return NOTHING
+
+    async with simulated_store() as made:
+        await made.create(make_node("n1"))
+        async with leading(made, one_row(decide)):
+            for number in range(100):
+                await made.write(Update(with_message(made.memory.nodes()[0], str(number))))
+                await asyncio.sleep(REST_SECONDS / 10)
+            await asyncio.sleep(REST_SECONDS)
+    assert seen[-1] == "99"
+    assert len(seen) <= BUSY_PASSES + 15
 
 
 async def test_delayed_write_creates_no_duplicate_tasks() -> None:
