@@ -180,11 +180,22 @@ class TaskAssignments:
         self.failures: list[Failure] = []
 
     def of(
-        self, view: View, task: Task, node: Node, decrypted: DecryptedSecrets, *, drained: bool
+        self,
+        view: View,
+        task: Task,
+        node: Node,
+        decrypted: DecryptedSecrets,
+        *,
+        drained: bool,
+        registry_auth: str | None = None,
     ) -> tuple[AssignedTask, ResolvedContainer]:
-        """Return one task's assignment; the same objects as before if nothing changed."""
+        """Return one task's assignment; the same objects as before if nothing changed.
+
+        `registry_auth`: the task's credentials, if the caller has already decrypted them.
+        """
         known = self._built.get(task.id)
-        registry_auth = decrypted.credentials_of(view, task)
+        if registry_auth is None:
+            registry_auth = decrypted.credentials_of(view, task)
         if (
             known is not None
             and known.task is task
@@ -243,13 +254,19 @@ def assignments_for(
     tasks: dict[TaskID, AssignedTask] = {}
     secrets: dict[str, Payload] = {}
     configs: dict[str, Payload] = {}
+    logins: dict[tuple[ServiceID, int], str] = {}
     for task in view.tasks_of_node(node):
         if task.status.state < TaskState.ASSIGNED or task.status.state is TaskState.ORPHANED:
             continue
-        made = task_assignments.of(view, task, found, decrypted, drained=drained(task))
-        tasks[task.id], resolved = made
-        secrets.update((payload.id, payload) for payload in resolved.secrets)
-        configs.update((payload.id, payload) for payload in resolved.configs)
+        if (version := (task.service_id, task.spec_version)) not in logins:
+            logins[version] = decrypted.credentials_of(view, task)
+        tasks[task.id], resolved = task_assignments.of(
+            view, task, found, decrypted, drained=drained(task), registry_auth=logins[version]
+        )
+        for payload in resolved.secrets:
+            secrets[payload.id] = payload
+        for payload in resolved.configs:
+            configs[payload.id] = payload
     task_assignments.keep(tasks)
     assigned_networks = [networks.of(view, network) for network in networks_of_node(view, node)]
     # A new node is about to get its subnet, and with it the whole mesh part again.

@@ -1,6 +1,7 @@
 """The assignments of one node, and the difference to the next ones."""
 
 from collections.abc import Container
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -91,6 +92,18 @@ def made(
         lambda task: task.id in drained,
         parts or TaskAssignments(),
     )
+
+
+def test_unchanged_tasks_of_one_spec_share_a_lookup_of_their_login() -> None:
+    service = make_service("s1", make_spec())
+    view = tables(make_node("n1"), service, *(make_task(f"t{n}", service) for n in range(9)))
+    source_login, parts = Mock(return_value="login"), TaskAssignments()
+    decrypted = DecryptedSecrets({}, bytes, source_login)
+    made(view, N1, decrypted, parts=parts)
+    source_login.reset_mock()
+    tasks = made(view, N1, decrypted, parts=parts).tasks
+    assert [task.registry_auth for task in tasks.values()] == ["login"] * 9
+    assert source_login.call_count == 1
 
 
 def test_published_ports_route_to_serving_tasks() -> None:
