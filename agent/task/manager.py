@@ -136,22 +136,19 @@ class TaskManager:
         """Run a step; return None if another step interrupted it."""
         async with asyncio.TaskGroup() as group:
             work = group.create_task(self._run_step(step), name=f"{step} {self._task.id}")
-            watch = group.create_task(self._interrupt(step, work), name="interrupt")
-            work.add_done_callback(lambda _: watch.cancel())
-            if step in (Step.PREPARE, Step.START):
-                progress_reports = group.create_task(self._report_progress(), name="tell")
-                work.add_done_callback(lambda _: progress_reports.cancel())
+            work.add_done_callback(lambda _: self._changed.set())
+            await self._watch(step, lambda: work.done() or self._step() is not step)
+            work.cancel()
         return None if work.cancelled() else work.result()
 
-    async def _interrupt(self, step: Step, work: "asyncio.Task[Outcome]") -> None:
-        await self._wait_for_other_step(step)
-        work.cancel()
-
-    async def _report_progress(self) -> None:
-        """Report the progress of a pull or copy whenever it changes."""
+    async def _watch(self, step: Step, is_over: Callable[[], bool]) -> None:
+        """Wait for a step, and report the progress of a pull or copy whenever it changes."""
+        if step not in (Step.PREPARE, Step.START):
+            await wait_for_condition(self._changed, is_over)
+            return
+        await asyncio.sleep(0)  # the step begins, so that its first value is no progress
         last_progress = self._controller.progress()
-        while True:
-            await asyncio.sleep(PROGRESS_SECONDS)
+        while not await wait_for_condition(self._changed, is_over, PROGRESS_SECONDS):
             if (progress := self._controller.progress()) not in ("", last_progress):
                 last_progress = progress
                 self._set_status(

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -101,6 +102,17 @@ async def test_task_not_yet_running_stops_without_draining(running: Running) -> 
     begun = await running.reach(TaskState.PREPARING)
     running.manager.update(STOPPING)
     assert await running.reach(TaskState.SHUTDOWN) - begun < 0.1
+
+
+async def test_unchanged_assignment_does_not_wake_the_task(
+    running: Running, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await running.reach(TaskState.RUNNING)
+    await asyncio.sleep(1)
+    monkeypatch.setattr(state_machine, "step", step := Mock(wraps=state_machine.step))
+    running.manager.update(TASK)
+    await asyncio.sleep(1)
+    step.assert_not_called()
 
 
 async def test_pull_progress_is_reported_every_minute() -> None:
