@@ -13,7 +13,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.defaults import is_global, is_job, mounts_in
-from shoal.model.ids import ServiceID
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import (
     Cluster,
     Node,
@@ -126,9 +126,8 @@ def service_of(task: Task) -> Iterable[str]:
 
 @on_change_of(Node)
 def _services_on_node(event: Event, view: View) -> Iterable[str]:
-    if not node_changed(event):
-        return ()
-    return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
+    tasks = view.tasks_of_node(NodeID(event.object.id)) if node_changed(event) else ()
+    return dict.fromkeys(task.service_id for task in tasks)
 
 
 tasks_or_their_node = service_or_tasks | _services_on_node
