@@ -32,7 +32,7 @@ from manager.orchestration.control_loop.failing_keys import (
 )
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.timers import Timers
-from manager.orchestration.control_loop.wake_rules import FindKeys, WakeRule, rules_for
+from manager.orchestration.control_loop.wake_rules import ALL, FindKeys, WakeRule, rules_for
 from manager.replicas import effective_replicas
 from manager.store.commit import Outcome
 from manager.store.draft import Draft
@@ -57,8 +57,9 @@ MAX_GROUPS = 250
 A group does not count if the pass has already changed its objects: it adds no write.
 """
 BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
-"""After this many needless passes within this time, the loop sleeps after each. A stream of
-changes that need no decision is then batched into fewer passes, which is much cheaper.
+"""After this many passes within this time, the loop sleeps after each. A stream of changes is
+then batched into fewer passes and commits, which is much cheaper. The steps of one key, as in a
+rolling update, do not count: each waits for the previous one, so they cannot be batched.
 """
 
 
@@ -143,13 +144,15 @@ class ControlLoop:
                 for key in row.error_field.keys_with_error(self._memory):
                     self._failing_keys.add_earlier(position, key)
             self._woken.set()
-            has_decided = False
+            keys = last_keys = frozenset[str]()
             while True:
                 await self._wait()
-                started, follows_commit = monotonic(), has_decided
-                has_decided = await self._pass()
+                started, follows_commit = monotonic(), bool(keys)
+                keys = await self._pass()
                 self._statistics.add_pass(monotonic() - started)
-                if not (has_decided or follows_commit):
+                is_next_step = bool(keys & last_keys) if keys else follows_commit
+                last_keys = keys or last_keys
+                if not is_next_step:
                     await self._rest_if_busy(started)
         finally:
             stop_listening()
@@ -202,14 +205,14 @@ class ControlLoop:
             self._woken.clear()
             await wait_for_event(self._woken, self._timers.seconds_until_next(now))
 
-    async def _pass(self) -> bool:
-        """Decide and commit; return whether there was anything to write."""
+    async def _pass(self) -> frozenset[str]:
+        """Decide and commit; return the keys that had changes, except `ALL`."""
         async with self._memory.changing:
             groups, origins, woken = await self._decide()
         self._woken.clear()
         if groups:
             await self._commit(groups, origins, woken)
-        return bool(groups)
+        return frozenset(key for _, key in origins if key != ALL)
 
     async def _commit(
         self,

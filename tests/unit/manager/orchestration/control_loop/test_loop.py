@@ -184,6 +184,20 @@ async def test_stream_of_changes_without_decisions_shares_passes() -> None:
     assert len(seen) <= BUSY_PASSES + 15
 
 
+async def test_stream_of_new_services_shares_commits() -> None:
+    async with simulated_store() as made:
+        await cluster(made, "n1")
+        async with leading(made):
+            for number in range(100):
+                spec = make_spec(name=f"web{number}", replicas=1)
+                await made.create(make_service(f"s{number}", spec))
+                await asyncio.sleep(REST_SECONDS / 10)
+            await asyncio.sleep(1)
+        revisions = [task.version for task in made.memory.tasks()]
+    assert len(revisions) == 100
+    assert len(set(revisions)) <= BUSY_PASSES + 15
+
+
 async def test_delayed_write_creates_no_duplicate_tasks() -> None:
     """The loop decides again only once it is certain that its write will never happen."""
     async with simulated_store() as made:
