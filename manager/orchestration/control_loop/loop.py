@@ -145,12 +145,13 @@ class ControlLoop:
                     self._failing_keys.add_earlier(position, key)
             self._woken.set()
             keys = last_keys = frozenset[str]()
+            is_next_step = False
             while True:
                 await self._wait()
-                started, follows_commit = monotonic(), bool(keys)
+                started, follows_step = monotonic(), is_next_step and bool(keys)
                 keys = await self._pass()
                 self._statistics.add_pass(monotonic() - started)
-                is_next_step = bool(keys & last_keys) if keys else follows_commit
+                is_next_step = bool(keys & last_keys) if keys else follows_step
                 last_keys = keys or last_keys
                 if not is_next_step:
                     await self._rest_if_busy(started)
