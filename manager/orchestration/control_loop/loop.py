@@ -289,7 +289,6 @@ class ControlLoop:
             for key in tuple(dirty):
                 if room.is_used_up and (position, key) in self._failing_keys:
                     return groups, origins, visited  # its error is cleared only once
-                del dirty[key]
                 visited.append((position, key))
                 if key not in is_slow:
                     is_slow[key] = _tasks_behind(self._memory, key) >= _MANY_TASKS
@@ -298,6 +297,9 @@ class ControlLoop:
                 if decision.wake_at is not None:
                     self._timers.set((position, key), decision.wake_at)
                 taken = room.take(decision.groups)
+                if decision.groups and not taken:
+                    return groups, origins, visited  # the key keeps its place in the queue
+                del dirty[key]
                 if len(taken) < len(decision.groups) or len(taken) > MAX_GROUPS:
                     dirty[key] = None  # the next pass decides on the rest
                 for group in taken:

@@ -139,6 +139,19 @@ async def test_later_row_waits_for_groups_that_did_not_fit() -> None:
     assert seen == [len(names)]
 
 
+async def test_small_service_does_not_wait_behind_two_large_ones() -> None:
+    async with simulated_store() as made:
+        await cluster(made, "n1")
+        for name, replicas in (("a", 4 * MAX_GROUPS), ("b", 1), ("c", 4 * MAX_GROUPS)):
+            await made.create(make_service(name, make_spec(name=name, replicas=replicas)))
+        events: list[Event] = []
+        made.memory.listen(events.extend)
+        async with leading(made, [row for row in TABLE if row.name == "replicated"]):
+            await asyncio.sleep(60)
+    created = [e.object.service_id for e in events if isinstance(e.object, Task)]
+    assert created.index("b") <= 2 * MAX_GROUPS
+
+
 async def test_decision_is_logged_once_for_each_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("manager.orchestration.control_loop.loop._log", log := Mock())
     async with simulated_store() as made:
