@@ -17,6 +17,7 @@ from collections.abc import Hashable, Sequence
 
 from manager.store.commit import Commit, Outcome
 from manager.store.kv import OutcomeUnknown
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import ClusterError
 
@@ -58,7 +59,9 @@ class GroupCommit:
             async with queue.writing:
                 if mine.result is None:
                     batch, queue.requests = queue.requests, []
-                    await self._write(batch)
+                    write = self._write(batch)
+                    # One client's disconnect must not fail the requests of others.
+                    await (uninterrupted(write) if len(batch) > 1 else write)
         finally:
             if mine.result is None:  # cancelled: a later caller must not write it
                 queue.requests.remove(mine)
@@ -67,7 +70,7 @@ class GroupCommit:
         raise mine.result or OutcomeUnknown("the write was cancelled")
 
     async def _write(self, batch: Sequence[_Request]) -> None:
-        # If the caller that writes the batch is cancelled, the others must not write it again.
+        # However the write ends, no other caller may write the batch again.
         _fail(batch, OutcomeUnknown("the write was cancelled"))
         try:
             outcome = await self._commit.commit([request.group for request in batch])

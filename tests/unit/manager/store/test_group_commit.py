@@ -93,17 +93,19 @@ async def test_removal_shares_no_transaction_with_a_creation() -> None:
         assert store.sent == 3
 
 
-async def test_batch_of_a_cancelled_caller_is_not_resent() -> None:
+async def test_batch_of_a_cancelled_caller_is_written_once_for_the_others() -> None:
     async with running_manager() as made:
         store, commit = together(made)
         async with asyncio.TaskGroup() as group:
             group.create_task(commit.commit(creation("before")))
             await asyncio.sleep(0)
             first = group.create_task(commit.commit(creation("a")))
-            group.create_task(_refused(commit, creation("b")))
+            other = group.create_task(commit.commit(creation("b")))
             await asyncio.sleep(0.15)
             first.cancel()
-        assert store.sent == 2
+        assert (store.sent, other.result().conflicts) == (2, frozenset())
+        await made.barrier.wait()
+        assert made.memory.service_named("b") is not None
 
 
 async def stored(made: Manager, commit: GroupCommit, count: int) -> list[Service]:
