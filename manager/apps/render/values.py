@@ -184,7 +184,7 @@ def _failed_values_in_use(
             yield (
                 f"the stored value of {key.kind} {key.name} has failed, but {short_name(spec)}"
                 f" has no other value and gets it: correct it with `shoal {command} set"
-                f" {key.name}`"
+                f" {key.name} --app {app_of(spec.labels)}`"
             )
 
 
