@@ -302,17 +302,21 @@ class ControlLoop:
                 del dirty[key]
                 if len(taken) < len(decision.groups) or len(taken) > MAX_GROUPS:
                     dirty[key] = None  # the next pass decides on the rest
+                groups += taken
+                origins += [(position, key)] * len(taken)
                 for group in taken:
-                    groups.append(group)
-                    origins.append((position, key))
-                    for event in draft.apply(group.changes):
-                        self._wake_rows(event, draft, first=position + 1)
+                    self._apply(group, draft, position)
                     await pace.pause()
                 self._record(row, key, taken)
                 if key in dirty:
                     return groups, origins, visited
                 await pace.pause()
         return groups, origins, visited
+
+    def _apply(self, group: Group, draft: Draft, position: int) -> None:
+        """Show a row's changes to the rows after it."""
+        for event in draft.apply(group.changes):
+            self._wake_rows(event, draft, first=position + 1)
 
     def _record(self, row: Row, key: str, groups: Sequence[Group]) -> None:
         """Count a decision's groups, and log one line for each of their reasons."""
