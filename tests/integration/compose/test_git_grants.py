@@ -337,7 +337,7 @@ async def test_user_s_login_wins_until_a_pushed_image_or_a_new_stored_login(app:
         """Of the last lookup, and of the pull."""
         memory, sealer = app.git.memory, app.operations.sealer
         pull = login_of(memory, sealer, app.cluster.service("web"))
-        return [decode_auth(one).username for one in (app.cluster.registry_headers[-1], pull)]
+        return [decode_auth(sent).username for sent in (app.cluster.registry_headers[-1], pull)]
 
     own = {"r.test": RegistryAuth(username="admin", password="x")}
     await app.grant("login r.test/a", Username="source", Password="x")
@@ -383,7 +383,7 @@ async def test_lapse_names_the_service_that_still_follows_its_tag(app: Source):
 async def test_grant_that_amounts_to_root_says_so(app: Source):
     paths = ("/run:ro", "/srv/a", "/srv/a/b:ro", "/var/run/docker.sock:ro")
     shown = await app.grant(*(f"host-path {path}" for path in paths))
-    assert ["become root" in one["Effect"] for one in shown["Grants"]] == [
+    assert ["become root" in grant["Effect"] for grant in shown["Grants"]] == [
         True,
         False,
         True,
