@@ -59,6 +59,8 @@ class GroupCommit:
             async with queue.writing:
                 if mine.result is None:
                     batch, queue.requests = queue.requests, []
+                    # However the write ends, no other caller may write the batch again.
+                    _fail(batch, OutcomeUnknown("the write was cancelled"))
                     write = self._write(batch)
                     # One client's disconnect must not fail the requests of others.
                     await (uninterrupted(write) if len(batch) > 1 else write)
@@ -70,8 +72,6 @@ class GroupCommit:
         raise mine.result or OutcomeUnknown("the write was cancelled")
 
     async def _write(self, batch: Sequence[_Request]) -> None:
-        # However the write ends, no other caller may write the batch again.
-        _fail(batch, OutcomeUnknown("the write was cancelled"))
         try:
             outcome = await self._commit.commit([request.group for request in batch])
         except ClusterError as error:

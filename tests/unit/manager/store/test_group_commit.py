@@ -204,3 +204,19 @@ async def test_group_of_a_caller_cancelled_while_waiting_is_never_written() -> N
 async def _refused(commit: GroupCommit, group: Group) -> None:
     with pytest.raises(Unavailable):
         await commit.commit(group)
+
+
+async def test_caller_cancelled_as_its_batch_is_taken_ends_as_cancelled() -> None:
+    async with running_manager() as made:
+        _, commit = together(made)
+
+        async def write_and_cancel() -> None:
+            await commit.commit(creation("before"))
+            last.cancel()  # it wakes after the next caller has taken the batch
+
+        async with asyncio.TaskGroup() as group:
+            group.create_task(write_and_cancel())
+            other = group.create_task(commit.commit(creation("a")))
+            last = group.create_task(commit.commit(creation("b")))
+        assert last.cancelled()
+        assert not other.result().conflicts
