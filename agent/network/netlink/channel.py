@@ -76,6 +76,11 @@ def u32(kind: int, value: int) -> bytes:
     return attribute(kind, struct.pack("=I", value))
 
 
+def be32(kind: int, value: int) -> bytes:
+    """Encode a 32-bit number in network byte order."""
+    return attribute(kind, struct.pack(">I", value))
+
+
 def text(kind: int, value: str) -> bytes:
     """Encode a string with its terminating zero byte."""
     return attribute(kind, value.encode() + b"\0")

@@ -30,7 +30,13 @@ from agent.network.load_balancing import (
 )
 from agent.network.netlink.channel import Channel, Request
 from agent.network.nftables import messages as nft
-from agent.network.nftables import own_address_rules, resolver_rules, source_rules, vip_rules
+from agent.network.nftables import (
+    own_address_rules,
+    reading,
+    resolver_rules,
+    source_rules,
+    vip_rules,
+)
 from agent.network.nftables.conntrack import count_flows, delete_flows
 from agent.network.nftables.source_rules import Sources
 from agent.network.nftables.vip_rules import Family, PickChain
@@ -119,7 +125,7 @@ class ContainerRules:
         last_written = self._table or _Table({}, set())
         self._table = None
         for _ in range(5):
-            self._generation = nft.read_generation(self._channel)
+            self._generation = reading.read_generation(self._channel)
             found = self._read()
             before = found or last_written
             todo = plan_changes(before.vips, changed_backends(before.backends(), wanted))
@@ -160,7 +166,7 @@ class ContainerRules:
     def repair(self, wanted: Callable[[], Mapping[str, Backends]]) -> bool:
         """Restore the table if another program changed it; return whether it had."""
         if self._table is not None:
-            generation = nft.read_generation(self._channel)
+            generation = reading.read_generation(self._channel)
             if generation == self._generation:
                 return False
             if self._read() == self._table and not own_address_rules.missing_requests(
@@ -214,7 +220,7 @@ class ContainerRules:
 
     def _has_non_tcp_flows(self, address: str) -> bool:
         name = vip_rules.FAMILIES[family(address)].non_tcp
-        return nft.has_element(self._channel, vip_rules.TABLE, name, packed(address))
+        return reading.has_element(self._channel, vip_rules.TABLE, name, packed(address))
 
     def _read(self) -> _Table | None:
         """Read the table; None unless it is exactly as this agent would write it."""
@@ -229,10 +235,10 @@ class ContainerRules:
                     return None
                 table.vips |= vips
                 table.picks |= {
-                    vip_rules.parse_pick_chain(kind, key, nft.read_goto(data))
+                    vip_rules.parse_pick_chain(kind, key, reading.read_goto(data))
                     for key, data in self._elements(kind.picks)
                 }
-            chains = nft.read_chains(self._channel, vip_rules.TABLE)
+            chains = reading.read_chains(self._channel, vip_rules.TABLE)
             vip_chains = vip_rules.all_chains(table.picks)
             table.is_complete = chains != vip_chains
             if table.is_complete:
@@ -243,7 +249,7 @@ class ContainerRules:
         if chains != vip_chains | {chain for chain, _ in newer_rules}:
             return None
         rules = (*vip_rules.all_rules(table.picks), *newer_rules)
-        if not nft.has_rules(self._channel, vip_rules.TABLE, rules):
+        if not reading.has_rules(self._channel, vip_rules.TABLE, rules):
             return None
         missing = vip_rules.pick_chains_for(table.vips.values()) - table.picks
         return None if missing else table
@@ -252,12 +258,12 @@ class ContainerRules:
         keys: defaultdict[bytes, dict[int, str]] = defaultdict(dict)
         for key, data in self._elements(kind.backends):
             number = struct.unpack_from("=I", key, kind.length)[0]
-            backend = socket.inet_ntop(kind.protocol, nft.read_value(data))
+            backend = socket.inet_ntop(kind.protocol, reading.read_value(data))
             keys[key[: kind.length]][number] = backend
         vips: dict[str, VipState] = {}
         for key, data in self._elements(kind.sizes):
             address = socket.inet_ntop(kind.protocol, key)
-            half, count = vip_rules.parse_size(nft.read_value(data))
+            half, count = vip_rules.parse_size(reading.read_value(data))
             held = count == vip_rules.HELD
             state = parse_vip_state(address, half, 0 if held else count, keys.pop(key, {}))
             vips[address] = msgspec.structs.replace(state, held=held)
@@ -266,7 +272,7 @@ class ContainerRules:
         return vips
 
     def _elements(self, name: str) -> list[nft.Element]:
-        return nft.read_elements(self._channel, vip_rules.TABLE, name)
+        return reading.read_elements(self._channel, vip_rules.TABLE, name)
 
 
 def _newer_rules() -> list[tuple[str, list[bytes]]]:

@@ -16,22 +16,16 @@ the rules use its matches and targets, which needs `nft_compat` but no program o
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 
-from agent.network.desired_state import RESOLVER
-from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
-from agent.network.netns import in_namespace
+from agent.network.netlink.channel import Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
-from agent.network.nftables import resolver_rules
+from agent.network.nftables.resolver_rules import ADDRESS, DNS_PORT, PORT, uses_nat
 
 _TABLE = "nat"
-_HOOK_OUTPUT, _HOOK_POSTROUTING = 3, 4
-_PROTOCOL, _SOURCE, _DESTINATION = 9, 12, 16
-"""Offsets in the IPv4 header."""
 _MAP_ADDRESS, _MAP_PORT = 1, 2
 _ALL_PORTS = (0, 0xFFFF)
-_ADDRESS = socket.inet_aton(RESOLVER)
-_DNS_PORT = 53
 
 
 def add_docker_dns_chains(netns: int) -> None:
@@ -40,51 +34,52 @@ def add_docker_dns_chains(netns: int) -> None:
     Raises `OSError` on failure.
     """
     requests = [nft.for_ipv4(request) for request in _requests()]
-    with in_namespace(netns):
-        channel = Channel(NETLINK_NETFILTER)
-    with closing(channel), suppress(FileExistsError):
-        nft.transact(channel, requests)
+    with suppress(FileExistsError):
+        nft.transact_in(netns, requests)
 
 
 def _requests() -> Iterator[Request]:
     yield nft.add_table(_TABLE)
     for chain, hook, priority in (
-        ("OUTPUT", _HOOK_OUTPUT, -100),
-        ("POSTROUTING", _HOOK_POSTROUTING, 100),
+        ("OUTPUT", nft.OUTPUT, -100),
+        ("POSTROUTING", nft.POSTROUTING, 100),
     ):
         yield nft.add_base_chain(_TABLE, chain, "nat", hook, priority)
         yield nft.add_chain(_TABLE, f"DOCKER_{chain}", must_be_new=True)
-        jump = (*_is_resolver(_DESTINATION), nft.jump_to_chain(f"DOCKER_{chain}"))
+        jump = (*_is_resolver(expr.IPV4_DESTINATION), expr.jump_to_chain(f"DOCKER_{chain}"))
         yield nft.add_rule(_TABLE, chain, jump)
     # A connection is translated only once, so this rule hides a NAT chain of `resolver_rules`.
-    target = resolver_rules.PORT if resolver_rules.uses_nat() else _DNS_PORT
+    target = PORT if uses_nat() else DNS_PORT
     for name, protocol in (("tcp", socket.IPPROTO_TCP), ("udp", socket.IPPROTO_UDP)):
-        has_protocol = (nft.load_payload(_PROTOCOL, 1), nft.equals(bytes([protocol])))
-        to_dns = _match_ports(name, _ALL_PORTS, (_DNS_PORT, _DNS_PORT))
-        query = (*has_protocol, *_is_resolver(_DESTINATION), to_dns, _dnat(target))
+        has_protocol = (
+            expr.load_payload(expr.IPV4_PROTOCOL, 1),
+            expr.equals(bytes([protocol])),
+        )
+        to_dns = _match_ports(name, _ALL_PORTS, (DNS_PORT, DNS_PORT))
+        query = (*has_protocol, *_is_resolver(expr.IPV4_DESTINATION), to_dns, _dnat(target))
         yield nft.add_rule(_TABLE, "DOCKER_OUTPUT", query, xtables_protocol=protocol)
-        from_server = _match_ports(name, (resolver_rules.PORT, resolver_rules.PORT), _ALL_PORTS)
-        answer = (*has_protocol, *_is_resolver(_SOURCE), from_server, _snat(_DNS_PORT))
+        from_server = _match_ports(name, (PORT, PORT), _ALL_PORTS)
+        answer = (*has_protocol, *_is_resolver(expr.IPV4_SOURCE), from_server, _snat(DNS_PORT))
         yield nft.add_rule(_TABLE, "DOCKER_POSTROUTING", answer, xtables_protocol=protocol)
 
 
 def _is_resolver(field: int) -> tuple[bytes, bytes]:
-    return nft.load_payload(field, len(_ADDRESS)), nft.equals(_ADDRESS)
+    return expr.load_payload(field, len(ADDRESS)), expr.equals(ADDRESS)
 
 
 def _match_ports(protocol: str, source: tuple[int, int], destination: tuple[int, int]) -> bytes:
     """`struct xt_tcp` and `struct xt_udp` begin with two ranges; their other fields are 0."""
-    return nft.xtables_match(protocol, struct.pack("=4H8x", *source, *destination))
+    return expr.xtables_match(protocol, struct.pack("=4H8x", *source, *destination))
 
 
 def _dnat(port: int) -> bytes:
     """Revision 2, which iptables uses, takes a `struct nf_nat_range2`."""
     flags = struct.pack("=I", _MAP_ADDRESS | _MAP_PORT)
-    ranges = struct.pack(">16s16s2H8x", _ADDRESS, _ADDRESS, port, port)
-    return nft.xtables_target("DNAT", 2, flags + ranges)
+    ranges = struct.pack(">16s16s2H8x", ADDRESS, ADDRESS, port, port)
+    return expr.xtables_target("DNAT", 2, flags + ranges)
 
 
 def _snat(port: int) -> bytes:
     """Revision 0 takes a `struct nf_nat_ipv4_multi_range_compat` with one range."""
     head = struct.pack("=2I", 1, _MAP_PORT)
-    return nft.xtables_target("SNAT", 0, head + struct.pack(">8x2H4x", port, port))
+    return expr.xtables_target("SNAT", 0, head + struct.pack(">8x2H4x", port, port))

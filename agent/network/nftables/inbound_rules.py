@@ -17,34 +17,29 @@ started before the program listened would stay redirected, and its replies would
 source.
 """
 
-import contextlib
 import socket
 import struct
 from collections.abc import Iterator
 
 from agent.network.desired_state import Interface
 from agent.network.load_balancing import packed
-from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
-from agent.network.netns import in_namespace
+from agent.network.netlink.channel import Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
 from agent.network.nftables.vip_rules import FAMILIES, TRANSLATED, Family, destination
 
 TABLE = "shoal_inbound"
 _REDIRECT, _UNHEARD = "redirect", "unheard"
-_HOOK_PREROUTING = 0
-_DROP = 0
 _CONFIRMED = 0x8
 """The `ct status` bit that is set on all packets of a flow but the first."""
 
 
 def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> None:
     """Create the table in a new container's namespace. Raises `OSError` on failure."""
-    with in_namespace(netns):
-        channel = Channel(NETLINK_NETFILTER)
     requests = [
         nft.add_table(TABLE),
-        nft.add_base_chain(TABLE, _REDIRECT, "nat", _HOOK_PREROUTING, -90),
-        nft.add_base_chain(TABLE, _UNHEARD, "filter", _HOOK_PREROUTING, -80),
+        nft.add_base_chain(TABLE, _REDIRECT, "nat", nft.PREROUTING, -90),
+        nft.add_base_chain(TABLE, _UNHEARD, "filter", nft.PREROUTING, -80),
     ]
     for version, outer, inner in (
         (4, gateway_side.ipv4, own.inner_address(own.ipv4)),
@@ -54,24 +49,23 @@ def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> No
             requests += _rules(
                 FAMILIES[version], gateway_side.name, packed(outer), packed(inner)
             )
-    with contextlib.closing(channel):
-        nft.transact(channel, requests)
+    nft.transact_in(netns, requests)
 
 
 def _rules(family: Family, gateway_side: str, outer: bytes, inner: bytes) -> Iterator[Request]:
     tcp, udp = (
-        [nft.load_protocol(), nft.equals(bytes([number]))]
+        [expr.load_protocol(), expr.equals(bytes([number]))]
         for number in (socket.IPPROTO_TCP, socket.IPPROTO_UDP)
     )
-    accept_if_heard = [nft.find_socket(), nft.differs(b"\2"), nft.verdict(nft.ACCEPT)]
-    arriving = [*destination(family), nft.equals(outer)]
+    accept_if_heard = [expr.find_socket(), expr.differs(b"\2"), expr.verdict(expr.ACCEPT)]
+    arriving = [*destination(family), expr.equals(outer)]
     yield nft.add_rule(TABLE, _REDIRECT, [*arriving, *accept_if_heard])
     for protocol in (tcp, udp):
-        redirect = [nft.load_value(inner), nft.dnat(family.protocol)]
+        redirect = [expr.load_value(inner), expr.dnat(family.protocol)]
         yield nft.add_rule(TABLE, _REDIRECT, [*arriving, *protocol, *redirect])
-    status = [nft.load_ct_status(), nft.mask(TRANSLATED | _CONFIRMED)]
-    translated = [*status, nft.equals(struct.pack("=I", TRANSLATED))]
-    from_gateway = [nft.load_input_name(), nft.equals_name(gateway_side)]
-    redirected = [*from_gateway, *udp, *translated, *destination(family), nft.equals(inner)]
+    status = [expr.load_ct_status(), expr.mask(TRANSLATED | _CONFIRMED)]
+    translated = [*status, expr.equals(struct.pack("=I", TRANSLATED))]
+    from_gateway = [expr.load_input_name(), expr.equals_name(gateway_side)]
+    redirected = [*from_gateway, *udp, *translated, *destination(family), expr.equals(inner)]
     yield nft.add_rule(TABLE, _UNHEARD, [*redirected, *accept_if_heard])
-    yield nft.add_rule(TABLE, _UNHEARD, [*redirected, nft.verdict(_DROP)])
+    yield nft.add_rule(TABLE, _UNHEARD, [*redirected, expr.verdict(expr.DROP)])

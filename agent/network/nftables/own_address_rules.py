@@ -18,19 +18,25 @@ from collections.abc import Iterator, Sequence
 from agent.network.desired_state import Interface
 from agent.network.load_balancing import family, packed
 from agent.network.netlink.channel import Channel, Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
+from agent.network.nftables import reading
 from agent.network.nftables.vip_rules import FAMILIES, destination, source
 
 TABLE = "shoal_address"
 _ARRIVING, _LOCAL, _LEAVING = "arriving", "local", "leaving"
-_HOOKS = {_ARRIVING: (0, -90), _LOCAL: (3, -90), _LEAVING: (4, 90)}
+_HOOKS = {
+    _ARRIVING: (nft.PREROUTING, -90),
+    _LOCAL: (nft.OUTPUT, -90),
+    _LEAVING: (nft.POSTROUTING, 90),
+}
 """Hook and priority of each chain."""
 
 
 def missing_requests(channel: Channel, interfaces: Sequence[Interface]) -> list[Request]:
     """Return requests that recreate the table; none if it is intact or not needed."""
     wanted = list(_rules(interfaces))
-    if not wanted or nft.has_rules(channel, TABLE, wanted):
+    if not wanted or reading.has_rules(channel, TABLE, wanted):
         return []
     return [
         *(nft.add_table(TABLE), nft.delete_table(TABLE), nft.add_table(TABLE)),
@@ -41,15 +47,15 @@ def missing_requests(channel: Channel, interfaces: Sequence[Interface]) -> list[
 
 def _rules(interfaces: Sequence[Interface]) -> Iterator[tuple[str, list[bytes]]]:
     for interface in interfaces:
-        leaves = [nft.load_output_name(), nft.equals_name(interface.name)]
+        leaves = [expr.load_output_name(), expr.equals_name(interface.name)]
         for task, virtual_ip in interface.replaced.items():
             kind = FAMILIES[family(task)]
-            to_task = [*destination(kind), nft.equals(packed(task))]
-            inward = [*to_task, nft.load_value(packed(virtual_ip)), nft.dnat(kind.protocol)]
+            to_task = [*destination(kind), expr.equals(packed(task))]
+            inward = [*to_task, expr.load_value(packed(virtual_ip)), expr.dnat(kind.protocol)]
             yield _ARRIVING, inward
             yield _LOCAL, inward
-            outward = [nft.load_value(packed(task)), nft.snat(kind.protocol)]
-            yield _LEAVING, [*leaves, *source(kind), nft.equals(packed(virtual_ip)), *outward]
-            of_family = [nft.load_family(), nft.equals(bytes([kind.protocol]))]
-            forwarded = [nft.load_input_index(), nft.differs(bytes(4))]
+            outward = [expr.load_value(packed(task)), expr.snat(kind.protocol)]
+            yield _LEAVING, [*leaves, *source(kind), expr.equals(packed(virtual_ip)), *outward]
+            of_family = [expr.load_family(), expr.equals(bytes([kind.protocol]))]
+            forwarded = [expr.load_input_index(), expr.differs(bytes(4))]
             yield _LEAVING, [*leaves, *of_family, *forwarded, *outward]

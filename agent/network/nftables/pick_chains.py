@@ -18,6 +18,7 @@ import socket
 from collections.abc import Iterable, Iterator
 
 from agent.network.netlink.channel import Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
 
 HALF_CLOSED_SECONDS = 3600
@@ -62,18 +63,18 @@ def pick_chains(
         yield nft.add_chain(table, chain)
         yield nft.flush_chain(table, chain)
         if timeouts:
-            is_tcp = (nft.load_protocol(), nft.equals(bytes([socket.IPPROTO_TCP])))
+            is_tcp = (expr.load_protocol(), expr.equals(bytes([socket.IPPROTO_TCP])))
             yield nft.add_rule(
-                table, chain, (*is_tcp, nft.set_ct_timeout(timeout_name(family)))
+                table, chain, (*is_tcp, expr.set_ct_timeout(timeout_name(family)))
             )
         yield nft.add_rule(
             table,
             chain,
             (
-                nft.random_number(size, 0),
-                nft.load_protocol(offset=4),
-                nft.load_port(offset=8),
-                nft.look_up(f"targets{family}"),
-                nft.dnat(number, port_offset=length),
+                expr.random_number(size, 0),
+                expr.load_protocol(offset=4),
+                expr.load_port(offset=8),
+                expr.look_up(f"targets{family}"),
+                expr.dnat(number, port_offset=length),
             ),
         )

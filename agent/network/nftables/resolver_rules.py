@@ -26,16 +26,16 @@ import msgspec
 from agent.network.desired_state import RESOLVER
 from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
 from agent.network.netns import new_namespace
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
 from agent.network.nftables.vip_rules import FAMILIES, TABLE, destination
 
 PORT = 293
 """Not assigned to any protocol, and below the ports that programs choose at random."""
 
-_HOOK_INPUT, _HOOK_OUTPUT = 1, 3
-_SOURCE_ADDRESS = 12
-_ADDRESS = socket.inet_aton(RESOLVER)
-_DNS_PORT, _SERVER_PORT = (53).to_bytes(2), PORT.to_bytes(2)
+ADDRESS, DNS_PORT = socket.inet_aton(RESOLVER), 53
+"""Where containers send their queries."""
+_DNS_PORT, _SERVER_PORT = DNS_PORT.to_bytes(2), PORT.to_bytes(2)
 
 
 class Chain(msgspec.Struct, frozen=True):
@@ -51,37 +51,43 @@ class Chain(msgspec.Struct, frozen=True):
 def _rules(address: list[bytes], *rest: bytes) -> tuple[tuple[bytes, ...], ...]:
     """Return a rule for UDP and one for TCP, for packets where `address` is the resolver."""
     return tuple(
-        (*address, nft.equals(_ADDRESS), nft.load_protocol(), nft.equals(bytes([kind])), *rest)
+        (
+            *address,
+            expr.equals(ADDRESS),
+            expr.load_protocol(),
+            expr.equals(bytes([kind])),
+            *rest,
+        )
         for kind in (socket.IPPROTO_UDP, socket.IPPROTO_TCP)
     )
 
 
 def _query_rules(*action: bytes) -> tuple[tuple[bytes, ...], ...]:
-    is_query = (nft.load_port(), nft.equals(_DNS_PORT))
+    is_query = (expr.load_port(), expr.equals(_DNS_PORT))
     return _rules(destination(FAMILIES[4]), *is_query, *action)
 
 
 def _rewriting_chains() -> tuple[Chain, ...]:
-    queries = _query_rules(nft.load_value(_SERVER_PORT), nft.set_port(nft.DESTINATION_PORT))
-    is_ipv4 = (nft.load_family(), nft.equals(bytes([socket.AF_INET])))
+    queries = _query_rules(expr.load_value(_SERVER_PORT), expr.set_port(expr.DESTINATION_PORT))
+    is_ipv4 = (expr.load_family(), expr.equals(bytes([socket.AF_INET])))
     answers = _rules(
-        [*is_ipv4, nft.load_payload(_SOURCE_ADDRESS, len(_ADDRESS))],
-        nft.load_port(field=nft.SOURCE_PORT),
-        nft.equals(_SERVER_PORT),
-        nft.load_value(_DNS_PORT),
-        nft.set_port(nft.SOURCE_PORT),
+        [*is_ipv4, expr.load_payload(expr.IPV4_SOURCE, len(ADDRESS))],
+        expr.load_port(field=expr.SOURCE_PORT),
+        expr.equals(_SERVER_PORT),
+        expr.load_value(_DNS_PORT),
+        expr.set_port(expr.SOURCE_PORT),
     )
     return (
-        Chain("queries", "filter", _HOOK_INPUT, 1000, queries),
-        Chain("answers", "filter", _HOOK_OUTPUT, -1000, answers),
+        Chain("queries", "filter", nft.INPUT, 1000, queries),
+        Chain("answers", "filter", nft.OUTPUT, -1000, answers),
     )
 
 
 def nat_chains() -> tuple[Chain, ...]:
     """Return the chains for a kernel that does not let rules write to packets."""
-    target = (nft.load_value(_ADDRESS), nft.load_value(_SERVER_PORT, offset=4))
-    queries = _query_rules(*target, nft.dnat(socket.AF_INET, port_offset=4))
-    return (Chain("queries", "nat", _HOOK_OUTPUT, 1000, queries),)
+    target = (expr.load_value(ADDRESS), expr.load_value(_SERVER_PORT, offset=4))
+    queries = _query_rules(*target, expr.dnat(socket.AF_INET, port_offset=4))
+    return (Chain("queries", "nat", nft.OUTPUT, 1000, queries),)
 
 
 @cache

@@ -17,11 +17,12 @@ from collections.abc import Iterator, Mapping
 
 from agent.network.load_balancing import family, packed
 from agent.network.netlink.channel import Channel, Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
+from agent.network.nftables import reading
 from agent.network.nftables.vip_rules import FAMILIES, TABLE, Family, source
 
 _IN, _SEEN = "in", "seen"
-_HOOK_INPUT = 1
 _SOURCE_TRANSLATED = 0x10
 
 Sources = Mapping[str, str]
@@ -34,11 +35,11 @@ def _map_name(kind: Family) -> str:
 
 def rules() -> Iterator[tuple[str, list[bytes]]]:
     """Yield the chain and expressions of every rule, in order."""
-    non_tcp = [nft.load_protocol(), nft.differs(bytes([socket.IPPROTO_TCP]))]
-    translated = [nft.load_ct_status(), nft.mask(_SOURCE_TRANSLATED), nft.differs(bytes(4))]
+    non_tcp = [expr.load_protocol(), expr.differs(bytes([socket.IPPROTO_TCP]))]
+    translated = [expr.load_ct_status(), expr.mask(_SOURCE_TRANSLATED), expr.differs(bytes(4))]
     for kind in FAMILIES.values():
-        yield _IN, [*source(kind), nft.look_up(_map_name(kind)), nft.snat(kind.protocol)]
-        yield _SEEN, [*non_tcp, *translated, *source(kind), nft.add_to_set(kind.non_tcp)]
+        yield _IN, [*source(kind), expr.look_up(_map_name(kind)), expr.snat(kind.protocol)]
+        yield _SEEN, [*non_tcp, *translated, *source(kind), expr.add_to_set(kind.non_tcp)]
 
 
 def chain_requests() -> Iterator[Request]:
@@ -46,8 +47,8 @@ def chain_requests() -> Iterator[Request]:
     for kind in FAMILIES.values():
         address = (kind.type, kind.length)
         yield nft.add_map(TABLE, _map_name(kind), kind.number * 10 + 5, address, address)
-    yield nft.add_base_chain(TABLE, _IN, "nat", _HOOK_INPUT, 100)
-    yield nft.add_base_chain(TABLE, _SEEN, "filter", _HOOK_INPUT, 110)
+    yield nft.add_base_chain(TABLE, _IN, "nat", nft.INPUT, 100)
+    yield nft.add_base_chain(TABLE, _SEEN, "filter", nft.INPUT, 110)
     for chain, rule in rules():
         yield nft.add_rule(TABLE, chain, rule)
 
@@ -70,8 +71,8 @@ def read_sources(channel: Channel) -> dict[str, str]:
     """Return the maps' elements; raise OSError (ENOENT) if a map is missing."""
     return {
         socket.inet_ntop(kind.protocol, key): socket.inet_ntop(
-            kind.protocol, nft.read_value(data)
+            kind.protocol, reading.read_value(data)
         )
         for kind in FAMILIES.values()
-        for key, data in nft.read_elements(channel, TABLE, _map_name(kind))
+        for key, data in reading.read_elements(channel, TABLE, _map_name(kind))
     }

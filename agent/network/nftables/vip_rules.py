@@ -36,11 +36,11 @@ import msgspec
 
 from agent.network.load_balancing import MAX_BACKENDS, VipChange, VipState, family, packed
 from agent.network.netlink.channel import Request
+from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
 
 TABLE = "shoal"
 _OUT, _GUARD, _REFUSE = "out", "guard", "refuse"
-_HOOK_OUTPUT = 3
 _NAT_PRIORITY = -100
 TRANSLATED = 0x20
 _TYPE_BITS = 6
@@ -114,8 +114,8 @@ def replacement(vips: Sequence[VipState]) -> list[Request]:
         ]
     requests += [
         nft.add_chain(TABLE, _REFUSE),
-        nft.add_base_chain(TABLE, _OUT, "nat", _HOOK_OUTPUT, _NAT_PRIORITY),
-        nft.add_base_chain(TABLE, _GUARD, "filter", _HOOK_OUTPUT, 0),
+        nft.add_base_chain(TABLE, _OUT, "nat", nft.OUTPUT, _NAT_PRIORITY),
+        nft.add_base_chain(TABLE, _GUARD, "filter", nft.OUTPUT, 0),
     ]
     requests += [nft.add_rule(TABLE, chain, rule) for chain, rule in _fixed_rules()]
     requests += pick_chain_requests(pick_chains_for(vips))
@@ -227,50 +227,50 @@ def _pick_rules(pick: PickChain) -> list[list[bytes]]:
     number, half, count = pick
     kind = FAMILIES[number]
     if count == HELD:
-        tcp = [nft.load_protocol(), nft.equals(bytes([socket.IPPROTO_TCP]))]
-        return [[*tcp, nft.verdict(nft.DROP)]]
+        tcp = [expr.load_protocol(), expr.equals(bytes([socket.IPPROTO_TCP]))]
+        return [[*tcp, expr.verdict(expr.DROP)]]
     return [
-        [nft.random_number(count, half * MAX_BACKENDS), nft.set_ct_mark()],
+        [expr.random_number(count, half * MAX_BACKENDS), expr.set_ct_mark()],
         [
             *destination(kind),
-            nft.load_ct_mark(offset=kind.length),
-            nft.look_up(kind.backends),
-            nft.dnat(kind.protocol),
+            expr.load_ct_mark(offset=kind.length),
+            expr.look_up(kind.backends),
+            expr.dnat(kind.protocol),
         ],
     ]
 
 
 def _fixed_rules() -> Iterator[tuple[str, list[bytes]]]:
-    tcp = nft.equals(bytes([socket.IPPROTO_TCP]))
-    yield _REFUSE, [nft.load_protocol(), tcp, nft.reset_tcp()]
-    yield _REFUSE, [nft.reject()]
-    status = [nft.load_ct_status(), nft.mask(TRANSLATED), nft.differs(bytes(4))]
-    yield _GUARD, [*status, nft.verdict(nft.ACCEPT)]
+    tcp = expr.equals(bytes([socket.IPPROTO_TCP]))
+    yield _REFUSE, [expr.load_protocol(), tcp, expr.reset_tcp()]
+    yield _REFUSE, [expr.reject()]
+    status = [expr.load_ct_status(), expr.mask(TRANSLATED), expr.differs(bytes(4))]
+    yield _GUARD, [*status, expr.verdict(expr.ACCEPT)]
     for kind in FAMILIES.values():
-        virtual = [*destination(kind), nft.is_in_set(kind.virtual)]
-        yield _OUT, [*virtual, nft.goto_chain(kind.choose)]
-        yield _GUARD, [*virtual, nft.goto_chain(_REFUSE)]
-        non_tcp = [nft.load_protocol(), nft.differs(bytes([socket.IPPROTO_TCP]))]
-        yield kind.choose, [*non_tcp, *destination(kind), nft.add_to_set(kind.non_tcp)]
-        yield kind.choose, [*destination(kind), nft.look_up(kind.sizes), nft.set_ct_mark()]
-        yield kind.choose, [nft.load_ct_mark(), nft.look_up_verdict(kind.picks)]
+        virtual = [*destination(kind), expr.is_in_set(kind.virtual)]
+        yield _OUT, [*virtual, expr.goto_chain(kind.choose)]
+        yield _GUARD, [*virtual, expr.goto_chain(_REFUSE)]
+        non_tcp = [expr.load_protocol(), expr.differs(bytes([socket.IPPROTO_TCP]))]
+        yield kind.choose, [*non_tcp, *destination(kind), expr.add_to_set(kind.non_tcp)]
+        yield kind.choose, [*destination(kind), expr.look_up(kind.sizes), expr.set_ct_mark()]
+        yield kind.choose, [expr.load_ct_mark(), expr.look_up_verdict(kind.picks)]
 
 
 def destination(kind: Family) -> list[bytes]:
     """Load the destination address of a packet of this family."""
     return [
-        nft.load_family(),
-        nft.equals(bytes([kind.protocol])),
-        nft.load_payload(kind.destination, kind.length),
+        expr.load_family(),
+        expr.equals(bytes([kind.protocol])),
+        expr.load_payload(kind.destination, kind.length),
     ]
 
 
 def source(kind: Family) -> list[bytes]:
     """Load the source address, which precedes the destination in both families' headers."""
     return [
-        nft.load_family(),
-        nft.equals(bytes([kind.protocol])),
-        nft.load_payload(kind.destination - kind.length, kind.length),
+        expr.load_family(),
+        expr.equals(bytes([kind.protocol])),
+        expr.load_payload(kind.destination - kind.length, kind.length),
     ]
 
 

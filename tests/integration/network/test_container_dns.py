@@ -18,9 +18,9 @@ from agent.network.dns.container_dns import LIKE_HOST, ContainerDns, DnsForwardi
 from agent.network.dns.network_views import NetworkView, local_view
 from agent.network.dns.zones import NamedContainer
 from agent.network.netlink.channel import Channel
-from agent.network.nftables import messages, resolver_rules
+from agent.network.nftables import reading, resolver_rules
 from agent.network.nftables.docker_dns_chains import add_docker_dns_chains
-from agent.network.nftables.messages import read_generation
+from agent.network.nftables.reading import read_generation
 from shoal.model.errors import AlreadyExists
 from tests.integration.network.lab import inside
 from tests.integration.network.lan import (
@@ -350,7 +350,7 @@ async def test_unchanged_rules_are_not_polled(
         asked += 1
         return read_generation(channel)
 
-    monkeypatch.setattr(messages, "read_generation", count)
+    monkeypatch.setattr(reading, "read_generation", count)
     async with running(keeper) as made:
         await made.dns.set_views("cluster", {"n": view("one")})
         await made.open("client", "n")
