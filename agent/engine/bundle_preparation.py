@@ -313,12 +313,7 @@ class BundlePreparer:
                 image_content.fill(mount.name, root, mount.destination, target, marker)
 
     def _seccomp(self, host: HostConfig) -> Mapping[str, Any] | None:
-        granted = capabilities(
-            host.cap_add or (),
-            host.cap_drop or (),
-            privileged=host.privileged,
-            known=self._host_features.capabilities,
-        )
+        granted = capabilities(host, self._host_features.capabilities)
         text = security(host.security_opt).seccomp
         if text == "unconfined" or (host.privileged and not text):
             return None

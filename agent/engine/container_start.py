@@ -134,16 +134,13 @@ class ContainerStarter:
             with_container_settings(attachment, record) for attachment in attachments
         )
         host = record.host_config
-        granted = capabilities(
-            host.cap_add or (), host.cap_drop or (), privileged=host.privileged
-        )
         try:
             endpoint = await self._networking.attach(
                 container.id,
                 attachments,
                 ports,
                 host.dns,
-                has_net_admin="CAP_NET_ADMIN" in granted,
+                has_net_admin="CAP_NET_ADMIN" in capabilities(host),
             )
         except FailedPrecondition as error:
             message = Why.NO_NETWORKING(inner=parse_cause(str(error))).text

@@ -41,7 +41,7 @@ def make_request(
 ) -> ContainerRequest:
     asked = host or HostConfig()
     number = container or new_hex_id()
-    held = capabilities(asked.cap_add or (), asked.cap_drop or (), privileged=asked.privileged)
+    held = capabilities(asked)
     return ContainerRequest(
         id=number,
         config=replace(config or ContainerConfig(), cmd=command),

@@ -2,25 +2,25 @@
 
 from collections.abc import Iterable
 
+from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.linux import CAPABILITIES, DEFAULT_CAPABILITIES, capability
 
 
 def capabilities(
-    add: Iterable[str],
-    drop: Iterable[str],
-    *,
-    privileged: bool,
-    known: Iterable[str] = CAPABILITIES,
+    host: HostConfig, known: Iterable[str] = CAPABILITIES, *, is_privileged_exec: bool = False
 ) -> tuple[str, ...]:
     """Return the capabilities of a container, in the kernel's order.
 
-    `ALL` in `add` or `drop` means all of `known`, the capabilities that this host can grant.
+    `ALL` means all of `known`, the capabilities that this host can grant.
     """
     available = set(known)
-    if privileged:
+    if host.privileged or is_privileged_exec:
         return tuple(name for name in CAPABILITIES if name in available)
-    added, dropped = _names(add, "CapAdd"), _names(drop, "CapDrop")
+    added, dropped = (
+        _names(host.cap_add or (), "CapAdd"),
+        _names(host.cap_drop or (), "CapDrop"),
+    )
     if "ALL" in added:
         granted = available - dropped
     elif "ALL" in dropped:

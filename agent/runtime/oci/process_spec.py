@@ -47,12 +47,7 @@ def has_init(host: HostConfig) -> bool:
 
 def container_process(request: ContainerRequest) -> dict[str, Any]:
     """Return the OCI `process` object for the container's main process."""
-    granted = capabilities(
-        request.host.cap_add or (),
-        request.host.cap_drop or (),
-        privileged=request.host.privileged,
-        known=request.host_capabilities,
-    )
+    granted = capabilities(request.host, request.host_capabilities)
     process = _process(
         request, command(request), request.user, granted, request.config.working_dir or "/"
     )
@@ -68,12 +63,8 @@ def exec_process(request: ContainerRequest, exec_request: ExecRequest) -> dict[s
     if not exec_request.args:
         raise InvalidArgument("No exec command specified", field="Cmd")
     user = exec_request.user or request.user
-    host = request.host
     granted = capabilities(
-        host.cap_add or (),
-        host.cap_drop or (),
-        privileged=host.privileged or exec_request.privileged,
-        known=request.host_capabilities,
+        request.host, request.host_capabilities, is_privileged_exec=exec_request.privileged
     )
     directory = exec_request.working_dir or request.config.working_dir or "/"
     process = _process(request, exec_request.args, user, granted, directory)

@@ -54,13 +54,18 @@ def test_environment_gets_dockers_default_variables() -> None:
 
 
 def test_capabilities_follow_add_drop_and_privileged() -> None:
-    assert capabilities((), ("ALL",), privileged=False) == ()
-    assert capabilities(("SYS_BOOT",), ("ALL",), privileged=False, known=("CAP_KILL",)) == ()
-    assert capabilities(("net_admin",), ("ALL",), privileged=False) == ("CAP_NET_ADMIN",)
-    assert "CAP_CHOWN" not in capabilities(("ALL",), ("CHOWN",), privileged=False)
-    assert capabilities((), (), privileged=True) == CAPABILITIES
+    assert capabilities(HostConfig(cap_drop=("ALL",))) == ()
+    assert (
+        capabilities(HostConfig(cap_add=("SYS_BOOT",), cap_drop=("ALL",)), known=("CAP_KILL",))
+        == ()
+    )
+    assert capabilities(HostConfig(cap_add=("net_admin",), cap_drop=("ALL",))) == (
+        "CAP_NET_ADMIN",
+    )
+    assert "CAP_CHOWN" not in capabilities(HostConfig(cap_add=("ALL",), cap_drop=("CHOWN",)))
+    assert capabilities(HostConfig(privileged=True)) == CAPABILITIES
     with pytest.raises(InvalidArgument, match="NOPE"):
-        capabilities(("NOPE",), (), privileged=False)
+        capabilities(HostConfig(cap_add=("NOPE",)))
 
 
 def test_resource_limits_map_to_oci_resources() -> None:
@@ -103,8 +108,8 @@ def test_block_device_limits_map_to_oci_block_io() -> None:
 def test_all_capabilities_are_limited_to_the_hosts() -> None:
     known = tuple(name for name in CAPABILITIES if name != "CAP_SYS_RESOURCE")
     assert from_mask(0x1FFFEFFFFFF) == known
-    assert capabilities((), (), privileged=True, known=known) == known
-    assert capabilities(("ALL",), (), privileged=False, known=known) == known
+    assert capabilities(HostConfig(privileged=True), known=known) == known
+    assert capabilities(HostConfig(cap_add=("ALL",)), known=known) == known
     made = oci_config(replace(request(HostConfig(privileged=True)), host_capabilities=known))
     assert made["process"]["capabilities"]["bounding"] == list(known)
 
