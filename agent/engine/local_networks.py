@@ -183,8 +183,7 @@ class HostNetworks:
             used_numbers = {other.network.number for other in self._user_networks.values()}
             number = next(n for n in range(1, len(used_numbers) + 2) if n not in used_numbers)
             network = _network(spec, network_id, number, pools)
-            if network.bridge or network.has_ipv6 or not network.has_bridge:
-                await self._networking.probe(network)
+            await self._networking.probe(network)
             user_network = UserNetwork(spec=spec, created_at=self._clock.now(), network=network)
             await asyncio.to_thread(_save, self._directory, user_network)
             self._user_networks[network_id] = user_network

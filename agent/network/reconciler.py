@@ -235,10 +235,11 @@ class NetworkReconciler:
                 f"Cannot read IPv6 setup for bridge of network {network.name}: this host's"
                 " kernel has no IPv6; create the network without --ipv6"
             )
-        links = self._link_reconciler.links()
         if not network.has_bridge:
-            probe(self._channel, self._names.link(-1), network, links)
-        elif network.bridge in links or self._names.owns(network.bridge):
+            probe(self._channel, self._names.link(-1), network, self._link_reconciler.links())
+        elif network.bridge and (
+            network.bridge in self._link_reconciler.links() or self._names.owns(network.bridge)
+        ):
             raise Conflict(
                 f"bridge name {network.bridge} is taken: this host has a link with that"
                 " name, or has reserved it"
