@@ -20,8 +20,7 @@ upgrade: ; $(BIN)/pytest -q tests/upgrade
 machine: ; $(BIN)/pytest -q tests/machine --full
 proto: ; ./scripts/proto
 dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
-reference: ; $(BIN)/python -m scripts.reference
-cli-reference: ; $(BIN)/python scripts/cli_reference.py
+reference cli-reference: ; $(BIN)/python -m scripts.reference
 site: ; $(BIN)/python scripts/docs_site.py
 check: ; ./scripts/test --check
 dist: ; ./scripts/dist

@@ -7,16 +7,15 @@ import argparse
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import Path
 
+from scripts.reference.markdown import REFERENCE, filled
 from shoal.cli.__main__ import GROUPS, VERBS, build_parser
 from shoal.cli.backup.files import CREDENTIALS_HELP
 from shoal.cli.help.examples import examples_of
 from shoal.cli.help.layout import is_connection_flag
 from shoal.cli.help.parser import Parser
 
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "cli.md"
-_MARKER = "<!-- `make reference` generates the rest of this page. -->\n"
+PAGE = REFERENCE / "cli.md"
 _SHARED_BY = 3
 """An option that is the same in this many commands is described once."""
 _LITERAL = re.compile(r"(`[^`]*`)")
@@ -26,8 +25,6 @@ Shared = Mapping[str, str]
 
 
 def page_text() -> str:
-    """Return the page with its introduction unchanged and the rest generated."""
-    introduction, _, _ = PAGE.read_text().partition(_MARKER)
     commands = list(_below(build_parser({verb.name for verb in VERBS})))
     shared = _shared_options(commands)
     index = (
@@ -42,7 +39,7 @@ def page_text() -> str:
         f"Commands with `--s3-endpoint` work with backups. {CREDENTIALS_HELP}",
         *(block for command in commands for block in _section(command, shared)),
     ]
-    return f"{introduction}{_MARKER}\n" + "\n\n".join(blocks) + "\n"
+    return filled(PAGE, {"commands": "\n\n".join(blocks)})
 
 
 def _below(parser: Parser) -> Iterator[Parser]:
@@ -141,7 +138,3 @@ def _sentence(text: str) -> str:
     parts = _LITERAL.split(text if text.endswith(".") else f"{text}.")
     parts[::2] = (part.replace("*", r"\*").replace("<", "&lt;") for part in parts[::2])
     return "".join(parts)
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page_text())

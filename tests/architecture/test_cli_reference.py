@@ -3,7 +3,7 @@
 import argparse
 import re
 
-from scripts import cli_reference
+from scripts.reference import commands as cli_reference
 from shoal.cli.__main__ import VERBS, build_parser
 
 _FLAG = re.compile(r"(?<![\w-])--?[\w-]+")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import cli_reference
+from scripts.reference import commands as cli_reference
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
