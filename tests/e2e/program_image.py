@@ -10,9 +10,13 @@ from tempfile import NamedTemporaryFile
 from tests.e2e.cluster import Cluster
 
 
+def libraries_of(program: Path) -> list[str]:
+    return re.findall(r"/\S+", subprocess.check_output(["ldd", program], text=True))
+
+
 def copy_program(program: Path, root: Path, target: str) -> None:
     """Copy a program to a path below `root`, and its libraries to their usual paths."""
-    libraries = re.findall(r"/\S+", subprocess.check_output(["ldd", program], text=True))
+    libraries = libraries_of(program)
     for source, path in ((program, target), *((library, library) for library in libraries)):
         copy = root / path.lstrip("/")
         copy.parent.mkdir(parents=True, exist_ok=True)

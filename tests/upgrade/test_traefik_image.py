@@ -1,7 +1,6 @@
 """`shoal ingress upgrade` on a cluster of 0.3.0 that runs Traefik from a loaded image."""
 
 import os
-import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -12,6 +11,7 @@ from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, PROXY_SERVICE
 from tests.e2e.cluster import ROOT, Cluster, build_images, container_of
 from tests.e2e.host_registry import registry_on
 from tests.e2e.load import Load
+from tests.e2e.program_image import libraries_of
 from tests.e2e.test_ingress import Site
 from tests.polling import eventually
 from tests.tools import tool
@@ -52,7 +52,7 @@ def site(third: Version, archive: Path, tmp_path: Path):
 def archive(tmp_path: Path):
     """An image of this machine's Traefik, as `docker save` writes it."""
     program, file = tool("traefik"), tmp_path / "traefik.tar"
-    libc = re.findall(r"/\S+", subprocess.check_output(["ldd", "/bin/true"], text=True))
+    libc = libraries_of(Path("/bin/true"))
     layer = subprocess.check_output(["tar", "-ch", *libc, "-C", program.parent, program.name])
     config = config_of(layer, Entrypoint=[f"/{program.name}"], Cmd=None)
     file.write_bytes(docker_archive(layer, tags=(OLD_IMAGE,), config=config))

@@ -17,6 +17,10 @@ KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
 _SECONDS = 1800
 
 
+def mirror_url() -> str:
+    return os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
+
+
 def unpack_packages(
     packages: Sequence[str],
     target: Path,
@@ -41,13 +45,12 @@ def unpack_packages(
             "this needs Debian's keys: run `apt-get install debian-archive-keyring`"
         )
     architecture = architecture or _run("dpkg", "--print-architecture")
-    mirror = os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
     target.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(dir=target) as scratch:
         work = Path(scratch).absolute()
         for name in ("lists/partial", "archives/partial", "empty"):
             (work / name).mkdir(parents=True)
-        source = f"deb [signed-by={KEYRING} target=Packages] {mirror} {release} main\n"
+        source = f"deb [signed-by={KEYRING} target=Packages] {mirror_url()} {release} main\n"
         (work / "sources.list").write_text(source)
         patience = 'Retries "0"; http::Timeout "3";' if is_optional else 'Retries "3";'
         (work / "apt.conf").write_text(f"""

@@ -7,7 +7,6 @@ kind's network and storage plugins, of which no package exists.
 
 import hashlib
 import json
-import os
 import platform
 import shutil
 import subprocess
@@ -20,7 +19,7 @@ import pytest
 
 from scripts.pinning import environments
 from scripts.pinning.programs import download
-from shoal.common.host.debian_archive import unpack_packages
+from shoal.common.host.debian_archive import mirror_url, unpack_packages
 from tests.debian_root import run_logged
 from tests.e2e.cluster import ROOT
 from tests.e2e.debian_image import debian_archive
@@ -116,8 +115,7 @@ def _make(work: Path, pins: environments.Environment) -> Path:
 
 def _unpack_kind_files(directory: Path) -> Path:
     directory.mkdir()
-    mirror = os.environ.get("DEBIAN_MIRROR") or "http://deb.debian.org/debian"
-    download(f"{mirror}/{_SOURCE}", _SOURCE_SHA256, directory / "source")
+    download(f"{mirror_url()}/{_SOURCE}", _SOURCE_SHA256, directory / "source")
     subprocess.run(["tar", "--strip-components=1", "-xf", "source"], cwd=directory, check=True)
     return directory / "images/base/files"
 
