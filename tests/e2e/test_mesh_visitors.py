@@ -80,13 +80,16 @@ def shoal(cluster: MeshCluster, *words: str) -> str:
     return done.stdout + done.stderr
 
 
-def visit(cluster: MeshCluster, root: str, path: str) -> bytes:
+def visit(
+    cluster: MeshCluster, root: str, path: str, *flags: str, domain: str = DOMAIN
+) -> bytes:
     """Request a page from w1, as a visitor who trusts only this root."""
     command = ["curl", "-sf", "-m", "60", "--noproxy", "*", "--cacert", "/dev/stdin"]
     command += [
         "--connect-to",
         f"::{cluster.hosts['w1']['address']}:",
-        f"https://{DOMAIN}{path}",
+        *flags,
+        f"https://{domain}{path}",
     ]
     return subprocess.run(command, input=root.encode(), capture_output=True, check=False).stdout
 
@@ -120,6 +123,17 @@ def test_leader_behind_nat_gets_a_certificate_and_serves_visitors(
     assert pebble.count(ORDERS) == 1
     digest = inside(home, "m1", "web", "sha256sum /www/large").split()[0]
     assert hashlib.sha256(ask("/large")).hexdigest() == digest
+
+
+@pytest.mark.usefixtures("deployed")
+def test_redirected_domain_gets_a_certificate_from_the_authority(
+    home: MeshCluster, pebble: Pebble
+) -> None:
+    label = f"--label-add=shoal.ingress.redirect-from=www.{DOMAIN}"
+    home.docker("m1", "service", "update", "-d", label, "shop_web")
+    answer = ("-o/dev/null", "-w%{redirect_url}")
+    ask = partial(visit, home, pebble.root(), "/a", *answer, domain=f"www.{DOMAIN}")
+    assert eventually(ask, bool, seconds=120, pause=0.3).decode() == f"https://{DOMAIN}/a"
 
 
 @pytest.mark.usefixtures("deployed")

@@ -7,14 +7,14 @@ from tests.polling import eventually
 from tests.upgrade.versions import RELEASES, Version
 
 
-def take(cluster: Cluster, host: str, version: Version) -> None:
+def take(cluster: Cluster, host: str, version: Version, manager: str = "m2") -> None:
     """Restart a host's daemons with this version."""
     cluster.sandbox("stop", host)
     cluster.shoal = (str(version.shoal),)
     cluster.sandbox("start", host)
     running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
     assert str(version.shoal) in running.split("\0")
-    eventually(lambda: cluster.node_state("m2", host), lambda state: state == "Ready")
+    eventually(lambda: cluster.node_state(manager, host), lambda state: state == "Ready")
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 
 

@@ -50,6 +50,18 @@ def store(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("store")
+def test_redirected_domain_is_listed_with_its_target(
+    cluster: Cluster, dashboard: Dashboard
+) -> None:
+    label = "--label-add=shoal.ingress.redirect-from=www.store.test"
+    cluster.docker("m1", "service", "update", "-d", label, "store_web")
+    dashboard.go("/stacks/store/domains")
+    row = dashboard.page.get_by_role("listitem", name="www.store.test")
+    expect(row).to_contain_text("redirects to https://store.test")
+    expect(row.get_by_role("button", name="Remove")).to_have_count(0)
+
+
+@pytest.mark.usefixtures("store")
 def test_wrong_port_and_removed_ingress_are_reported(
     cluster: Cluster, dashboard: Dashboard, screen: Screen
 ) -> None:
