@@ -423,6 +423,7 @@ class Owner:
             if rule is not None:
                 rule(app, *given)
 
+        sent = asyncio.get_running_loop().time()
         self.client = self.cluster.group.create_task(follow())
         if await status >= 500:
             await self.client
@@ -431,6 +432,8 @@ class Owner:
             self.command.is_refused = True  # as in Swarm: the service changed since its reading
             return
         self.command.is_refused = status.result() >= 400
+        if asyncio.get_running_loop().time() > sent:  # a hold waits for the nodes' counters
+            self.model.let_time_pass()
         self.model.apply(predict)
         self.model.observe("the refusal", status.result() >= 400, lambda app: app.is_refused)
 

@@ -37,7 +37,7 @@ class App(State):
         ]
 
     def lost(self, listed: list[tuple[int, Release, str]]) -> set[Release]:
-        return self.versions.kept() - {release for _, release, _ in listed}
+        return self.versions.kept(self.specs) - {release for _, release, _ in listed}
 
     def _is_half_way(self) -> bool:
         """Whether an update is paused or stopped, so that old tasks may be left."""

@@ -87,7 +87,7 @@ class State:
         self.versions = Versions(v for v in self.versions if v.number in kept)
 
     def worked(self) -> list[Version]:
-        return self.versions.worked(bool(self.attempt))
+        return self.versions.worked(self.specs, bool(self.attempt))
 
     def accepted(self, service: str) -> Spec:
         """Return the last spec that worked, or was deployed to the stopped service since."""

@@ -113,8 +113,20 @@ class Versions(tuple[Version, ...]):
                     return True
         return False
 
-    def worked(self, has_attempt: bool) -> list[Version]:
-        """Rule 2. A partly updated app counts if a hotfix or a rollback gave it its release."""
+    def worked(self, specs: Specs, has_attempt: bool) -> list[Version]:
+        """Rule 2. A partly updated app counts if a hotfix or a rollback gave it its release.
+
+        A commit counts beside a stopped service while that has the commit's image.
+        """
+        running = self.code_of(specs)
+
+        def is_proven(version: Version) -> bool:
+            return all(
+                version.source == "deploy" and code == now
+                for service, code, now in zip(SERVICES, version.code, running, strict=True)
+                if service in version.unproven
+            )
+
         good = [
             v
             for v in self
@@ -122,9 +134,10 @@ class Versions(tuple[Version, ...]):
             or (v.is_restored and (has_attempt or v is not self.last_change))
         ]
         hotfixes = {v.code for v in good if v.source in ("docker", "edit", "rollback")}
-        return [v for v in good if (not v.behind or v.code in hotfixes) and not v.unproven]
+        return [v for v in good if (not v.behind or v.code in hotfixes) and is_proven(v)]
 
-    def kept(self) -> set[Release]:
+    def kept(self, specs: Specs) -> set[Release]:
         """Rule 5."""
-        releases = {version.code: version.release for version in reversed(self.worked(False))}
+        worked = self.worked(specs, has_attempt=False)
+        releases = {version.code: version.release for version in reversed(worked)}
         return set(list(releases.values())[:KEPT_RELEASES])
