@@ -47,10 +47,10 @@ def edits_of(view: View, app: str) -> tuple[ManualEdit, ...]:
     return stored.edits if stored is not None else ()
 
 
-def edits_in_effect(view: View, edits: Iterable[ManualEdit], name: str) -> list[ManualEdit]:
-    """Return the edits whose values a service has now."""
-    own, service = [edit for edit in edits if edit.service == name], view.service_named(name)
-    digests = _digests(service.spec if service and own else None)
+def edits_in_effect(edits: Iterable[ManualEdit], spec: ServiceSpec) -> list[ManualEdit]:
+    """Return the edits whose values a spec has."""
+    own = [edit for edit in edits if edit.service == spec.name]
+    digests = _digests(spec if own else None)
     return [edit for edit in own if _is_in_effect(edit, digests)]
 
 

@@ -133,7 +133,12 @@ class Driver:
         phases = {name: state.phase for name, state in shell.states.services.items()}
         has_failed = Phase.FAILED in phases.values()
         steps = (self._writer.stored() or self._rollout).services.items()
-        if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
+        deployed = [  # a client may have changed the services since
+            shell.rollout.steps[name].spec
+            for name, step in steps
+            if step.resets_edits and phases[name] is Phase.SUCCEEDED
+        ]
+        if deployed:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
             unscaled = {name for name, step in steps if step.keeps_scale}
             await records.forget_edits(deployed, unscaled, self._rollout.created_at)

@@ -26,6 +26,7 @@ from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError
 from shoal.model.objects import KeyedObject
 from shoal.model.rebalancing import RebalancedServices
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
 _log = structlog.get_logger(__name__)
@@ -90,9 +91,9 @@ class AppRecords:
         await self.write(decide)
 
     async def forget_edits(
-        self, services: Collection[str], unscaled: Collection[str], until: datetime
+        self, deployed: Collection[ServiceSpec], unscaled: Collection[str], until: datetime
     ) -> None:
-        """Forget the edits, up to `until`, that the project has taken over for these services.
+        """Forget the edits, up to `until`, that the project has taken over in these specs.
 
         Those that it has undone stay, because a rollback may restore them. So does manual
         scaling of `unscaled` services, whose Compose file sets no replicas.
@@ -105,9 +106,10 @@ class AppRecords:
             edits = edits_of(view, self._app)
             taken_over = {
                 edit
-                for name in services
-                for edit in edits_in_effect(view, edits, name)
-                if edit.time <= until and not (edit.setting == REPLICAS and name in unscaled)
+                for spec in deployed
+                for edit in edits_in_effect(edits, spec)
+                if edit.time <= until
+                if not (edit.setting == REPLICAS and spec.name in unscaled)
             }
             kept = tuple(edit for edit in edits if edit not in taken_over)
             return storing_edits(view, self._app, kept, self._clock.now())

@@ -108,7 +108,7 @@ def _has_hotfix(view: View, sources: SourceHistory, spec: ServiceSpec) -> bool:
     """Whether the image was set without the files. No request shows who wrote its digest."""
     # The docker CLI adds a digest by itself.
     history = sources.history
-    edits = edits_in_effect(view, edits_of(view, history.app), spec.name)
+    edits = edits_in_effect(edits_of(view, history.app), spec)
     if all(edit.setting != "image" for edit in edits):
         return False
     versions = [version for version in history.versions if spec.name in version.services]
