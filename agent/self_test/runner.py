@@ -76,7 +76,9 @@ class SelfTest:
         if self._passed(steps.START) and IN_USER_NAMESPACE:
             async with self._step(steps.MEMLOCK):
                 check_ulimits(HostConfig(ulimits=(Ulimit(name="memlock", soft=-1, hard=-1),)))
-        if self._passed(steps.START) and (program := await asyncio.to_thread(find_keepalived)):
+        if not self._passed(steps.OPTIONS):
+            return  # keepalived has such options too, and would be blamed for their failure
+        if program := await asyncio.to_thread(find_keepalived):
             async with self._step(steps.KEEPALIVED):
                 await self._try_keepalived(program)
 
