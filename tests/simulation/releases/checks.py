@@ -121,8 +121,16 @@ class Scaling:
                 say(f"{name} was scaled to {record.replicas}, beyond its limits")
             if change.before == change.after:
                 say(f"the replicas of {name} were written and did not change")
-            if change.after < change.before and service.update is not None:
+            removed = change.before - change.after
+            if service.update is not None and removed > _slots_without_node(view, service):
                 say(f"{name} was scaled down during an update")
+
+
+def _slots_without_node(view: View, service: Service) -> int:
+    """A release gives up the replicas for which the scheduler has found no node."""
+    tasks = view.tasks_of_service(service.id)
+    refused = {task.slot for task in tasks if task.wanted and task.status.err}
+    return len(refused - {task.slot for task in tasks if task.node_id is not None})
 
 
 def unfinished_releases(view: View, traefiks: Mapping[NodeID, Traefik]) -> Iterator[str]:
