@@ -137,6 +137,7 @@ class Driver:
             shell.rollout.steps[name].spec
             for name, step in steps
             if step.resets_edits and phases[name] is Phase.SUCCEEDED
+            if step.action != Action.REMOVE
         ]
         if deployed:
             records = AppRecords(self._operations, self._clock, self._rollout.app)

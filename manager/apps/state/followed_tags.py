@@ -18,7 +18,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.names import built_image_name, service_key
-from shoal.model.apps.versions import EDIT, ENGINE_API, VersionState, short_name
+from shoal.model.apps.versions import EDIT, ENGINE_API, short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
@@ -109,16 +109,16 @@ def _has_hotfix(view: View, sources: SourceHistory, spec: ServiceSpec) -> bool:
     # The docker CLI adds a digest by itself.
     history = sources.history
     edits = edits_in_effect(edits_of(view, history.app), spec)
-    if all(edit.setting != "image" for edit in edits):
+    if (edit := next((edit for edit in edits if edit.setting == "image"), None)) is None:
         return False
     versions = [version for version in history.versions if spec.name in version.services]
-    is_in_files, deployed = False, ""
-    for old, new in pairwise(versions):
-        before, after = (image_of(version.services[spec.name]) for version in (old, new))
-        if old.state is VersionState.DEPLOYED:
-            deployed = before
-        # After a failed version, the service has the deployed image again without a request.
-        is_set = after == image_of(spec) and after not in (before, deployed)
-        if is_set and new.source in (EDIT, ENGINE_API):
-            is_in_files = new.source == EDIT and sources.files_of(new) != sources.files_of(old)
-    return not is_in_files
+    is_in_files = [
+        new.source == EDIT and sources.files_of(new) != sources.files_of(old)
+        for old, new in pairwise(versions)
+        if new.source in (EDIT, ENGINE_API)
+        if old.created_at <= edit.time  # a later version may have failed, and been undone
+        if image_of(old.services[spec.name])
+        != image_of(spec)
+        == image_of(new.services[spec.name])
+    ]
+    return not any(is_in_files[-1:])

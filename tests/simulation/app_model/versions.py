@@ -116,7 +116,7 @@ class Versions(tuple[Version, ...]):
     def worked(self, specs: Specs, has_attempt: bool) -> list[Version]:
         """Rule 2. A partly updated app counts if a hotfix or a rollback gave it its release.
 
-        A commit counts beside a stopped service while that has the commit's image.
+        A deploy counts beside a service that it has not tried, until that gets another release.
         """
         running = self.code_of(specs)
 

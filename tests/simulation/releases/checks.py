@@ -127,7 +127,10 @@ class Scaling:
 
 
 def _slots_without_node(view: View, service: Service) -> int:
-    """A release gives up the replicas for which the scheduler has found no node."""
+    """A release gives up the replicas for which the scheduler has found no node.
+
+    It would also give up a running one for its reservations, which no service here has.
+    """
     tasks = view.tasks_of_service(service.id)
     refused = {task.slot for task in tasks if task.wanted and task.status.err}
     return len(refused - {task.slot for task in tasks if task.node_id is not None})
