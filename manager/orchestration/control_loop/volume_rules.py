@@ -10,6 +10,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
+from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import ABANDON_VOLUMES
@@ -72,10 +73,20 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
             return (service.id,)
 
 
-@on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node, ReplicatedVolume)
+@on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node, Task, ReplicatedVolume)
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
     """Wake the decider for outdated volume copies, if any are recorded."""
-    is_relevant = event.after is None or not isinstance(event.object, Service | Node)
+    match event.before, event.after:
+        case Task() as before, Task() as after:
+            is_relevant = before.node_id != after.node_id
+        case Service() as before, Service() as after:
+            is_relevant = _volumes(before) != _volumes(after)
+        case Node() as before, Node() as after:
+            is_relevant = before.hostname != after.hostname
+        case _:
+            is_relevant = True
+    if isinstance(task := event.object, Task):  # only a global service has no claims
+        is_relevant = is_relevant and is_global(task.service_spec)
     return (ALL,) if is_relevant and view.all_keyed(OutdatedCopy) else ()
 
 
