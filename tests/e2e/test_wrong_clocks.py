@@ -11,6 +11,7 @@ import pytest
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.pki.identity import Identity, IdentityStore
+from shoal.model.wrong_clocks import JUMPED
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem, doctor_of, status_of
 from tests.polling import eventually
@@ -98,7 +99,13 @@ def test_connected_nodes_replace_certificates_from_the_future(clocks: Clocks) ->
     clocks.up(1, 1)
     clocks.set("+200d", "m1", "w1")
     eventually(lambda: clocks.identity("w1").not_before, lambda t: t > SystemClock().now(), 90)
-    eventually(lambda: status_of(clocks), lambda text: "No problems" in text, 90, pause=2)
+    # Unless NTP confirms the machine's clock, the only manager also warns of the jump.
+    eventually(
+        lambda: clocks.call("m1", "/shoal/v1/problems"),
+        lambda found: found is not None and all(JUMPED in one["ID"] for one in found),
+        90,
+        pause=2,
+    )
     clocks.set("+0d", "m1", "w1")
     clocks.await_recovery()
 
