@@ -20,7 +20,8 @@ upgrade: ; $(BIN)/pytest -q tests/upgrade
 machine: ; $(BIN)/pytest -q tests/machine --full
 proto: ; ./scripts/proto
 dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
-reference cli-reference: ; $(BIN)/python -m scripts.reference
+reference: ; $(BIN)/python -m scripts.reference
+cli-reference: reference
 site: ; $(BIN)/python scripts/docs_site.py
 check: ; ./scripts/test --check
 dist: ; ./scripts/dist
