@@ -77,16 +77,17 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
     """Wake the decider for outdated volume copies, if any are recorded."""
     match event.before, event.after:
-        case Task() as before, Task() as after:
-            is_relevant = before.node_id != after.node_id
+        case before, Task(service_spec=spec) as task:  # only a global service has no claims
+            is_placed = not isinstance(before, Task) or before.node_id != task.node_id
+            is_relevant = is_placed and is_global(spec) and any(volume_mounts(spec))
+        case Task(), None:
+            is_relevant = False
         case Service() as before, Service() as after:
-            is_relevant = _volumes(before) != _volumes(after)
+            is_relevant = is_global(after.spec) and before.spec != after.spec
         case Node() as before, Node() as after:
             is_relevant = before.hostname != after.hostname
         case _:
             is_relevant = True
-    if isinstance(task := event.object, Task):  # only a global service has no claims
-        is_relevant = is_relevant and is_global(task.service_spec)
     return (ALL,) if is_relevant and view.all_keyed(OutdatedCopy) else ()
 
 
