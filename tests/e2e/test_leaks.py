@@ -30,6 +30,8 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mar
 
 NETWORKS = 5
 """Networks per round, each with one service."""
+KILLING_ROUNDS = 2
+"""They come first, because a new agent would hide what the old one has leaked."""
 HOSTS = ("m1", "w1")
 KEPT = "kept"
 """A small network shared by all rounds, so that leaked IP addresses exhaust it."""
@@ -58,7 +60,7 @@ def test_containers_and_networks_leak_no_resources(
     record_testsuite_property: Callable[[str, object], None],
 ) -> None:
     full = request.config.getoption("--full")
-    rounds, replicas, runs = (10, 18, 10) if full else (2, 6, 5)
+    rounds, replicas, runs = (10, 18, 10) if full else (4, 6, 5)
     for host in HOSTS:  # the first container creates shared resources
         _runs(two, host, "bridge", 2)
     before = {host: settled_things(two, host) for host in HOSTS}
@@ -67,8 +69,8 @@ def test_containers_and_networks_leak_no_resources(
     held: dict[str, dict[str, int]] = {}
     weight: dict[str, dict[str, float]] = {}
     for number in range(rounds):
-        _round(two, number, replicas, runs, kill=number == rounds - 1 or number == 1)
-        if number == (1 if full else 0):
+        _round(two, number, replicas, runs, kill=number < KILLING_ROUNDS)
+        if number == KILLING_ROUNDS:  # the last agents have opened what they keep open
             held = {host: descriptors(two, host) for host in HOSTS}
             weight = {host: memory(two, host) for host in HOSTS}
     _insist(two, "m1", "network", "rm", KEPT)
