@@ -28,14 +28,13 @@ from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
 from agent.network.netns import new_namespace
 from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
-from agent.network.nftables.vip_rules import FAMILIES, TABLE, destination
+from agent.network.nftables.vip_rules import FAMILIES, TABLE, destination, source
 
 PORT = 293
 """Not assigned to any protocol, and below the ports that programs choose at random."""
 
 ADDRESS, DNS_PORT = socket.inet_aton(RESOLVER), 53
 """Where containers send their queries."""
-_DNS_PORT, _SERVER_PORT = DNS_PORT.to_bytes(2), PORT.to_bytes(2)
 
 
 class Chain(msgspec.Struct, frozen=True):
@@ -63,18 +62,19 @@ def _rules(address: list[bytes], *rest: bytes) -> tuple[tuple[bytes, ...], ...]:
 
 
 def _query_rules(*action: bytes) -> tuple[tuple[bytes, ...], ...]:
-    is_query = (expr.load_port(), expr.equals(_DNS_PORT))
+    is_query = (expr.load_port(), expr.equals(DNS_PORT.to_bytes(2)))
     return _rules(destination(FAMILIES[4]), *is_query, *action)
 
 
 def _rewriting_chains() -> tuple[Chain, ...]:
-    queries = _query_rules(expr.load_value(_SERVER_PORT), expr.set_port(expr.DESTINATION_PORT))
-    is_ipv4 = (expr.load_family(), expr.equals(bytes([socket.AF_INET])))
+    queries = _query_rules(
+        expr.load_value(PORT.to_bytes(2)), expr.set_port(expr.DESTINATION_PORT)
+    )
     answers = _rules(
-        [*is_ipv4, expr.load_payload(expr.IPV4_SOURCE, len(ADDRESS))],
+        source(FAMILIES[4]),
         expr.load_port(field=expr.SOURCE_PORT),
-        expr.equals(_SERVER_PORT),
-        expr.load_value(_DNS_PORT),
+        expr.equals(PORT.to_bytes(2)),
+        expr.load_value(DNS_PORT.to_bytes(2)),
         expr.set_port(expr.SOURCE_PORT),
     )
     return (
@@ -85,7 +85,7 @@ def _rewriting_chains() -> tuple[Chain, ...]:
 
 def nat_chains() -> tuple[Chain, ...]:
     """Return the chains for a kernel that does not let rules write to packets."""
-    target = (expr.load_value(ADDRESS), expr.load_value(_SERVER_PORT, offset=4))
+    target = (expr.load_value(ADDRESS), expr.load_value(PORT.to_bytes(2), offset=4))
     queries = _query_rules(*target, expr.dnat(socket.AF_INET, port_offset=4))
     return (Chain("queries", "nat", nft.OUTPUT, 1000, queries),)
 

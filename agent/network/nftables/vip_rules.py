@@ -91,8 +91,12 @@ class Family(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FAMILIES = {
-    4: Family(number=4, protocol=socket.AF_INET, type=7, length=4, destination=16),
-    6: Family(number=6, protocol=socket.AF_INET6, type=8, length=16, destination=24),
+    4: Family(
+        number=4, protocol=socket.AF_INET, type=7, length=4, destination=expr.IPV4_DESTINATION
+    ),
+    6: Family(
+        number=6, protocol=socket.AF_INET6, type=8, length=16, destination=expr.IPV6_DESTINATION
+    ),
 }
 
 
