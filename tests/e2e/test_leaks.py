@@ -1,6 +1,6 @@
 """Creating and removing hundreds of containers and networks leaks nothing.
 
-The default run is scaled down. `pytest --full --junitxml=FILE` uses 1,000 containers and 50
+The default run is scaled down. `pytest --full --junitxml=FILE` uses 1,100 containers and 55
 networks, and writes the measurements to that file.
 """
 
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mar
 NETWORKS = 5
 """Networks per round, each with one service."""
 KILLING_ROUNDS = 2
-"""They come first, because a new agent would hide what the old one has leaked."""
+"""They precede the measurements, because a new agent would hide what the old one has leaked."""
 HOSTS = ("m1", "w1")
 KEPT = "kept"
 """A small network shared by all rounds, so that leaked IP addresses exhaust it."""
@@ -65,7 +65,14 @@ def test_containers_and_networks_leak_no_resources(
         _runs(two, host, "bridge", 2)
     before = {host: settled_things(two, host) for host in HOSTS}
     keys = store(two, "m1")
-    two.docker("m1", "network", "create", "-d", "overlay", "--subnet", "10.66.9.0/27", KEPT)
+
+    def check_nothing_left() -> None:
+        _insist(two, "m1", "network", "rm", KEPT)
+        for host in HOSTS:
+            await_none_left(two, host, before[host])
+        assert store(two, "m1") == keys
+
+    _create_kept(two)
     held: dict[str, dict[str, int]] = {}
     weight: dict[str, dict[str, float]] = {}
     for number in range(rounds):
@@ -73,10 +80,7 @@ def test_containers_and_networks_leak_no_resources(
         if number == KILLING_ROUNDS:  # the last agents have opened what they keep open
             held = {host: descriptors(two, host) for host in HOSTS}
             weight = {host: memory(two, host) for host in HOSTS}
-    _insist(two, "m1", "network", "rm", KEPT)
-    for host in HOSTS:
-        await_none_left(two, host, before[host])
-    assert store(two, "m1") == keys
+    check_nothing_left()
     for host in HOSTS:
         now = descriptors(two, host)
         more = {name: now[name] - count for name, count in held[host].items()}
@@ -88,6 +92,14 @@ def test_containers_and_networks_leak_no_resources(
         # etcd keeps thousands of writes in its Raft log, up to this size.
         assert grown.pop("etcd", 0) <= MIN_HEAP_BYTES >> 20
         assert all(megabytes <= GROWTH_MB for megabytes in grown.values()), (host, grown)
+    # No later round can clean up what these kills leave.
+    _create_kept(two)
+    _round(two, rounds, replicas, runs, kill=True)
+    check_nothing_left()
+
+
+def _create_kept(cluster: Cluster) -> None:
+    cluster.docker("m1", "network", "create", "-d", "overlay", "--subnet", "10.66.9.0/27", KEPT)
 
 
 def _round(cluster: Cluster, number: int, replicas: int, runs: int, *, kill: bool) -> None:
