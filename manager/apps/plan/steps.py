@@ -32,6 +32,8 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         before: the service at planning time.
         is_at_once: its update replaces all tasks together. The rollout decides that.
+        is_overtaken: the kept service was written before the leader loaded the step. `spec` may
+            have the replicas of that write, or all of it if the rollout has no version's specs.
     """
 
     action: Action
@@ -40,6 +42,7 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
     depends_on: tuple[Dependency, ...] = ()
     credentials: str = ""
     is_at_once: bool = False
+    is_overtaken: bool = False
 
     @property
     def replaces_tasks(self) -> bool:

@@ -130,19 +130,10 @@ class Driver:
         return with_states(stored, self._shell.states) if self._shell else stored
 
     async def _finish(self, shell: Shell) -> None:
-        phases = {name: state.phase for name, state in shell.states.services.items()}
-        has_failed = Phase.FAILED in phases.values()
-        steps = (self._writer.stored() or self._rollout).services.items()
-        deployed = [  # a client may have changed the services since
-            shell.rollout.steps[name].spec
-            for name, step in steps
-            if step.resets_edits and phases[name] is Phase.SUCCEEDED
-            if step.action != Action.REMOVE
-        ]
-        if deployed:
-            records = AppRecords(self._operations, self._clock, self._rollout.app)
-            unscaled = {name for name, step in steps if step.keeps_scale}
-            await records.forget_edits(deployed, unscaled, self._rollout.created_at)
+        has_failed = any(
+            state.phase is Phase.FAILED for state in shell.states.services.values()
+        )
+        await self._forget_edits(shell)
         # A limited caller's rollout has an email only with an admin's consent (`of_caller`).
         caller = self._rollout.caller
         has_consent = caller.is_limited and self._rollout.ingress_email is not None
@@ -162,6 +153,22 @@ class Driver:
         state = VersionState.FAILED if has_failed or unanswered else VersionState.DEPLOYED
         await self._writer.finish(state, ended, unanswered, check.record if check else None)
         _log.info("deploy ended", app=self._rollout.app, state=state.value)
+
+    async def _forget_edits(self, shell: Shell) -> None:
+        """Forget the manual edits that the deployed project has taken over."""
+        stored = self._writer.stored() or self._rollout
+        deployed, unscaled = [], set()
+        for name, step in shell.rollout.steps.items():
+            planned, phase = stored.services[name], shell.states.services[name].phase
+            is_deployed = phase is Phase.SUCCEEDED and step.action is not Action.REMOVE
+            is_spec_known = stored.is_last_version or not step.is_overtaken
+            if planned.resets_edits and is_deployed and is_spec_known:
+                deployed.append(step.spec)
+            if planned.keeps_scale or step.is_overtaken:
+                unscaled.add(name)
+        if deployed:
+            records = AppRecords(self._operations, self._clock, stored.app)
+            await records.forget_edits(deployed, unscaled, stored.created_at)
 
     async def _checked(self, shell: Shell) -> ResponseCheck:
         """Check that the services respond, and store the progress if that takes a while."""

@@ -130,7 +130,13 @@ def _steps(
                 for other, condition, required in stored.depends_on
             ),
             credentials=logins.new.get(name, ""),
+            is_overtaken=action is Action.KEEP and not _is_as_planned(view, stored),
         )
+
+
+def _is_as_planned(view: View, stored: StoredStep) -> bool:
+    service = view.service(stored.service_id) if stored.service_id else None
+    return service is not None and service.spec_version == stored.spec_version
 
 
 def _before(view: View, app: str, name: str, stored: StoredStep) -> Service | None:

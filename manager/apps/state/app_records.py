@@ -96,7 +96,7 @@ class AppRecords:
         """Forget the edits, up to `until`, that the project has taken over in these specs.
 
         Those that it has undone stay, because a rollback may restore them. So does manual
-        scaling of `unscaled` services, whose Compose file sets no replicas.
+        scaling of `unscaled` services, whose replicas may not be those of the Compose file.
         """
         view = self._memory
         if not edits_of(view, self._app):
