@@ -38,7 +38,13 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
-from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.records import (
+    AppEdits,
+    AppOrigin,
+    ExternalVolumes,
+    FileImageEdits,
+    VersionNote,
+)
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.updates import ScheduledUpdates
@@ -156,6 +162,7 @@ KINDS = (
     Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
     Kind(PortAddresses, Owner.APP, Lifetime.HISTORY),
     Kind(AppEdits, Owner.APP, Lifetime.HISTORY),
+    Kind(FileImageEdits, Owner.APP, Lifetime.HISTORY),
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),

@@ -36,7 +36,13 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
-from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.records import (
+    AppEdits,
+    AppOrigin,
+    ExternalVolumes,
+    FileImageEdits,
+    VersionNote,
+)
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion, VersionState
@@ -106,7 +112,7 @@ class Description(NamedTuple):
 _NOT_LOGGED = (
     *(AppPlacement, PortAddresses, DataWork, VersionBackups),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
-    *(AppImageChecks, AppBinds, AddressPlan, AppEdits, AppOrigin),
+    *(AppImageChecks, AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),

@@ -22,7 +22,7 @@ from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
-from shoal.model.apps.records import AppEdits, VersionNote
+from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.backup import LastBackup
@@ -65,7 +65,7 @@ _KINDS: dict[type[StoredObject], str] = {
 }
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
-    *(SpecJournal, AppEdits, VersionNote, WithheldSettings, DataWork),
+    *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

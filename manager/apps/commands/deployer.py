@@ -388,7 +388,12 @@ class Deployer:
         if is_all and target.is_manual_edit:
             edits = (step.spec_change for step in plan.services)
             changes += recording_edits(
-                self._memory, target.app.name, edits, current_caller(), now
+                self._memory,
+                target.app.name,
+                edits,
+                current_caller(),
+                now,
+                edits_files=target.edits_files,
             )
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
 

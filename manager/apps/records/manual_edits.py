@@ -14,7 +14,7 @@ from manager.apps.specs.service_specs import without_platforms
 from manager.store import keyed_changes
 from manager.view import View
 from shoal.model.apps.domains import own_routes
-from shoal.model.apps.records import AppEdits, ManualEdit
+from shoal.model.apps.records import AppEdits, FileImageEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
 from shoal.model.changes import Change
@@ -34,6 +34,7 @@ REPLICAS = "replicas"
 EXISTENCE = "service"
 """The pseudo-setting used to record that a service was added or removed."""
 _DOMAIN = "domain"
+_IMAGE = "image"
 _BY_ITEM = (REPLICAS, "environment", "labels", "secrets", "configs")
 _NO_SETTINGS = ("name", "restart")
 _MAX_SETTING_LENGTH = 100
@@ -54,14 +55,40 @@ def edits_in_effect(edits: Iterable[ManualEdit], spec: ServiceSpec) -> list[Manu
     return [edit for edit in own if _is_in_effect(edit, digests)]
 
 
+def has_hotfix(view: View, app: str, spec: ServiceSpec) -> bool:
+    """Whether the spec's image was set by an edit outside the app's stored Compose files."""
+    return any(
+        edit.setting == _IMAGE and edit not in _file_image_edits(view, app)
+        for edit in edits_in_effect(edits_of(view, app), spec)
+    )
+
+
+def _file_image_edits(view: View, app: str) -> tuple[ManualEdit, ...]:
+    stored = view.keyed(FileImageEdits, app)
+    return stored.edits if stored is not None else ()
+
+
 def recording_edits(
-    view: View, app: str, changes: Iterable[SpecChange], caller: Caller, now: datetime
+    view: View,
+    app: str,
+    changes: Iterable[SpecChange],
+    caller: Caller,
+    now: datetime,
+    *,
+    edits_files: bool = False,
 ) -> tuple[Change, ...]:
-    """Return the change that notes what a caller has changed outside the project's files."""
-    edits = edits_of(view, app)
+    """Return the changes that note what a caller has changed outside the project's files.
+
+    With `edits_files`, the caller has edited the cluster's copy of those files.
+    """
+    edits = earlier = edits_of(view, app)
     for change in changes:
         edits = with_edit(edits, change, caller, now)
-    return storing_edits(view, app, edits, now)
+    writes = storing_edits(view, app, edits, now)
+    if edits_files and (new := [e for e in edits if e.setting == _IMAGE and e not in earlier]):
+        kept = (edit for edit in _file_image_edits(view, app) if edit in edits)
+        writes += keyed_changes.edit(view, FileImageEdits, app, now, edits=(*kept, *new))
+    return writes
 
 
 def storing_edits(

@@ -90,6 +90,11 @@ class Target(Struct, frozen=True, kw_only=True):
         )
 
     @property
+    def edits_files(self) -> bool:
+        """Whether it is an edit of the app's stored Compose files."""
+        return isinstance(self.intent, Edit) and self.intent.files is not None
+
+    @property
     def amends(self) -> bool:
         """Whether it changes the running specs. A deploy or rollback replaces them."""
         return not isinstance(self.intent, Deploy | Rollback)

@@ -1,28 +1,26 @@
 """Which image tag each service of an app follows. It parses files, so use a thread.
 
-Everything comes from what all releases, and `docker stack deploy`, have stored: the label with
-the image as it was written, the Compose files, and the manual edits.
+It reads the label with the image as it was written, the Compose files, and the manual edits.
+The label alone shows no hotfix within a tag, because the docker CLI adds a digest by itself.
 """
 
 from collections.abc import Mapping
 from enum import StrEnum
-from itertools import pairwise
 
 from msgspec import Struct
 
 from manager.apps.files.uses import ImageKeys, UseFinder
 from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
-from manager.apps.records.manual_edits import edits_in_effect, edits_of
+from manager.apps.records.manual_edits import has_hotfix
 from manager.apps.records.source_history import SourceHistory
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.names import built_image_name, service_key
-from shoal.model.apps.versions import EDIT, ENGINE_API, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 
 
@@ -68,7 +66,7 @@ def followed_tags(view: View, sealer: Sealer, app: str) -> dict[str, FollowedTag
             fixed = Fixed.BUILT
         elif not tag or "@" in written:
             fixed = Fixed.DIGEST
-        elif tag != _tag(written) or _has_hotfix(view, sources, spec):
+        elif tag != _tag(written) or has_hotfix(view, app, spec):
             fixed = Fixed.HOTFIX
         elif keys[name].pull_policy == "never":
             fixed = Fixed.NEVER_PULLED
@@ -102,23 +100,3 @@ def _built_tags(history: History, keys: Mapping[str, ImageKeys]) -> set[str]:
             and service_key(tag) == f"{built_image_name(history.app, short_name(spec))}:latest"
         )
     }
-
-
-def _has_hotfix(view: View, sources: SourceHistory, spec: ServiceSpec) -> bool:
-    """Whether the image was set without the files. No request shows who wrote its digest."""
-    # The docker CLI adds a digest by itself.
-    history = sources.history
-    edits = edits_in_effect(edits_of(view, history.app), spec)
-    if (edit := next((edit for edit in edits if edit.setting == "image"), None)) is None:
-        return False
-    versions = [version for version in history.versions if spec.name in version.services]
-    is_in_files = [
-        new.source == EDIT and sources.files_of(new) != sources.files_of(old)
-        for old, new in pairwise(versions)
-        if new.source in (EDIT, ENGINE_API)
-        if old.created_at <= edit.time  # a later version may have failed, and been undone
-        if image_of(old.services[spec.name])
-        != image_of(spec)
-        == image_of(new.services[spec.name])
-    ]
-    return not any(is_in_files[-1:])

@@ -92,6 +92,18 @@ class AppEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
     edits: tuple[ManualEdit, ...] = ()
 
 
+class FileImageEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The edits of images that were made in an app's stored Compose files, keyed by app name.
+
+    Each is a copy of an entry of `AppEdits`, where managers before 0.4 would drop a new field.
+    A copy whose entry is gone has no effect.
+    """
+
+    table = "app-file-image-edits"
+
+    edits: tuple[ManualEdit, ...] = ()
+
+
 class ExternalVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Volumes that a removed app had declared external, keyed by app name.
 
