@@ -3,7 +3,6 @@
 `python -m tests.packages` prebuilds the files that several test layers share.
 """
 
-import fcntl
 import hashlib
 import platform
 import shutil
@@ -19,6 +18,7 @@ from shoal.model.node_platforms import architecture_of
 from shoal.model.releases import OLDEST_VERSION
 from shoal.model.spec.task import Platform
 from tests.e2e.cluster import ROOT, build_images
+from tests.file_locks import building
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
 NATIVE = architecture_of(Platform(architecture=platform.machine()))
@@ -38,9 +38,7 @@ def native_package() -> Path:
     for name in checkout_files(":!tests"):
         digest.update(name.encode() + (ROOT / name).read_bytes())
     built = _KEPT / digest.hexdigest()[:16]
-    _KEPT.parent.mkdir(exist_ok=True)
-    with _KEPT.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with building(_KEPT):
         if not built.is_dir():
             shutil.rmtree(_KEPT, ignore_errors=True)
             build_native(ROOT, built)

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from shoal.cli.install.packages import HOST_PACKAGES
 from tests.debian_root import bootstrap, run_logged
+from tests.file_locks import building
 from tests.machine import cross
 from tests.packages import GIT, NATIVE, checkout_files
 from tests.upgrade.versions import FIRST
@@ -142,12 +143,13 @@ def first_version_root() -> Path:
 def _kept(name: str, make: Callable[[Path], None], script: str = "") -> Path:
     recipe = Path(__file__).read_bytes() + (_DOWNLOAD + script).encode()
     made = _KEPT / name / hashlib.sha256(recipe).hexdigest()[:16]
-    if not made.is_dir():
-        subprocess.run(["rm", "-rf", "--one-file-system", made.parent], check=True)
-        making = made.with_name("making")
-        making.mkdir(parents=True)
-        make(making)
-        making.rename(made)
+    with building(made.parent):
+        if not made.is_dir():
+            subprocess.run(["rm", "-rf", "--one-file-system", made.parent], check=True)
+            making = made.with_name("making")
+            making.mkdir(parents=True)
+            make(making)
+            making.rename(made)
     return made
 
 

@@ -1,6 +1,5 @@
 """Runnable versions of Shoal: this checkout and earlier commits."""
 
-import fcntl
 import hashlib
 import os
 import shutil
@@ -18,6 +17,7 @@ import pytest
 
 from shoal import __version__
 from tests.e2e.cluster import ROOT
+from tests.file_locks import building
 from tests.packages import GIT
 
 FIRST = "5faa628"
@@ -138,8 +138,7 @@ def _cached(commit: str, temporary: pytest.TempPathFactory) -> Version:
     recipe = Path(__file__).read_bytes() + f"{ROOT} {sys.prefix} {sys.version}".encode()
     place = shared / f"{commit}-{os.geteuid()}"
     root = place / hashlib.sha256(recipe).hexdigest()[:8]
-    with place.with_suffix(".lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with building(place):
         if not (root / "complete").exists():
             shutil.rmtree(place, ignore_errors=True)
             _install(commit, root)
