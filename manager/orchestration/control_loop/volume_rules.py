@@ -14,7 +14,7 @@ from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import ABANDON_VOLUMES
-from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.local_volumes import local_volumes, volume_mounts
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumeDetails,
@@ -76,6 +76,8 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
 @on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node, Task, ReplicatedVolume)
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
     """Wake the decider for outdated volume copies, if any are recorded."""
+    if not view.all_keyed(OutdatedCopy):
+        return ()
     match event.before, event.after:
         case before, Task(service_spec=spec) as task:  # only a global service has no claims
             is_placed = not isinstance(before, Task) or before.node_id != task.node_id
@@ -83,12 +85,14 @@ def outdated_copies(event: Event, view: View) -> Iterable[str]:
         case Task(), None:
             is_relevant = False
         case Service() as before, Service() as after:
-            is_relevant = is_global(after.spec) and before.spec != after.spec
+            is_relevant = is_global(after.spec) and (
+                local_volumes(before.spec) != local_volumes(after.spec)
+            )
         case Node() as before, Node() as after:
             is_relevant = before.hostname != after.hostname
         case _:
             is_relevant = True
-    return (ALL,) if is_relevant and view.all_keyed(OutdatedCopy) else ()
+    return (ALL,) if is_relevant else ()
 
 
 @on_change_of(Service, NodeVolumeDetails)
