@@ -124,7 +124,8 @@ def _own_clock(m: ManagerParts, _: Context) -> Reconcile:
 
 def _own_records(m: ManagerParts, _: Context) -> Reconcile:
     config, update = m.host.config, manager_addresses.update_own_records
-    own = partial(update, _own_certificates(m), config, m.node, m.kv, m.members, m.managers)
+    certificates = _own_certificates(m)
+    own = partial(update, certificates, config, m.node, m.memory, m.kv, m.members, m.managers)
     return partial(manager_addresses.unless_elsewhere, m.memory, m.node, config.address, own)
 
 
@@ -414,7 +415,13 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         start_after=raft_log.CHECK_SECONDS,
         retry=_every(raft_log.CHECK_SECONDS),
     ),
-    Controller("own records", Scope.HOST, _own_records),
+    Controller(
+        "own records",
+        Scope.HOST,
+        _own_records,
+        woken_by=(Node,),
+        only_if=manager_addresses.moves_a_manager,
+    ),
     Controller("own clock", Scope.HOST, _own_clock, start_after=own_clock.CHECK_SECONDS),
     Controller(
         "autolock",

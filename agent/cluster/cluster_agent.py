@@ -37,6 +37,7 @@ from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
 from shoal.model.shutdowns import MOVE_SECONDS, MachineReport
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
@@ -137,6 +138,8 @@ class ClusterAgent:
         """Gets images from other hosts."""
         self.on_denial: Callable[[], None] = lambda: None
         """Called when the managers deny that this node is a member."""
+        self.on_admission: Callable[[bool], None] = lambda _: None
+        """Called with True when a session opens, and False if this machine may be a copy."""
         self._session: Session | None = None
         self._shutdown = ShutdownWait()
         self._current_manager = ""
@@ -153,6 +156,15 @@ class ClusterAgent:
     def is_current(self) -> bool:
         """Whether this node has a session, and its network and routes are from that session."""
         return self._session is not None and self._session.has_applied
+
+    @property
+    def knows_other_managers(self) -> bool:
+        """Whether the last known managers include another node, or one with an unknown ID."""
+        state = self.state()
+        return any(
+            manager.node_id != state.node_id and manager.address != self.own_manager
+            for manager in state.managers
+        )
 
     def state(self) -> NodeView:
         """Return the current state of this node's membership."""
@@ -321,6 +333,8 @@ class ClusterAgent:
         self._managers.failed(address)
         self._error = str(error)
         _log.warning("session ended", manager=address, opened=opened, reason=str(error))
+        if parse_cause(self._error).kind is Why.MAY_BE_COPY:
+            self.on_admission(False)
         if isinstance(error, AlreadyExists):
             raise error
         if isinstance(error, PermissionDenied):
@@ -377,6 +391,7 @@ class ClusterAgent:
             0,
         )
         _log.info("session opened", manager=address, session=session)
+        self.on_admission(True)
 
     def _on_assignments(self, assignments: Assignments) -> None:
         # The worker's list: `follow` may have replaced it while these were applied.

@@ -19,11 +19,14 @@ from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.journal import Journal
 from agent.cluster.leave_calls import announce_leave
 from agent.cluster.local_manager import LocalManager
+from agent.cluster.machine_admission import MachineAdmission
+from agent.cluster.manager_contacts import ManagerContacts
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
 from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
+from shoal.common.cluster.admitted_machine import record_refusal
 from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
 from shoal.common.cluster.known_managers import load_managers
 from shoal.common.cluster.vital_files import keep_spare_copies, why_not_a_node
@@ -156,6 +159,8 @@ class HostCluster:
             agent, renewal, current = self._agent, self._renewal, self._current
         if agent is None or renewal is None or current is None:
             raise NotFound("no identity to live by")
+        admission = MachineAdmission(self._config, ManagerContacts(self).ask)
+        agent.on_admission = admission.answered
         try:
             async with stoppable_group() as group:
                 self._node_tasks = group
@@ -163,7 +168,8 @@ class HostCluster:
                 problems = HostProblems(self._config.run)
                 clocks = ClockWatch(current, agent, problems, self._clock, renewal.check_now)
                 group.start(clocks.run(), name="clock")
-                group.start(self._follow_role(), name="role")
+                group.start(admission.record(), name="admission")
+                group.start(self._follow_role(agent, current, admission), name="role")
                 group.start(
                     follow_identity(self.identity_store, current), name="identity on disk"
                 )
@@ -193,6 +199,7 @@ class HostCluster:
         await self.mesh.disconnect(why)  # first: its key takes the original's paths
         if current.get().role is Role.MANAGER:
             await self.manager.stop_removed()
+        await asyncio.to_thread(record_refusal, self._config)
         await agent.give_up_tasks()
 
     def retry_after_removal(self) -> None:
@@ -239,17 +246,17 @@ class HostCluster:
         if assignments.role != own.role.value or assignments.trust not in ("", own.trust):
             self._renewal.force()
 
-    async def _follow_role(self) -> None:
+    async def _follow_role(
+        self, agent: ClusterAgent, current: CurrentIdentity, admission: MachineAdmission
+    ) -> None:
         """Start or stop the local manager whenever the certificate's role changes."""
-        current = self._current
-        if current is None:
-            raise NotFound("no identity to follow")
+        if current.get().role is Role.MANAGER and agent.knows_other_managers:
+            await admission.wait()
         seen = current.get()
         while True:
             keep_spare_copies(self._config)
             if seen.role is Role.MANAGER:
-                known = self._agent.manager_addresses() if self._agent is not None else ()
-                await self.manager.start(known)
+                await self.manager.start(agent.manager_addresses())
             else:
                 await self.manager.stop()
             seen = await current.changed(seen)

@@ -22,10 +22,11 @@ from manager.membership.members_service import ManagerList
 from manager.membership.own_certificates import OwnCertificates
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.view import managers_in
+from manager.view import View, managers_in
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.host.config import HostConfig
 from shoal.model.api.docker_routes import SWARM_SET_MANAGERS
+from shoal.model.changes import Event
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -42,15 +43,20 @@ async def update_own_records(
     certificates: OwnCertificates,
     config: HostConfig,
     me: NodeID,
+    memory: Memory,
     kv: KV,
     membership: EtcdMembership,
     manager_list: ManagerList,
 ) -> float:
     """Controller: renew this manager's certificates, then update its stored addresses.
 
-    Both may be outdated after the host was off.
+    Both may be outdated after the host was off. The addresses wait until the node has a session
+    from this IP address, which a copy of its disk does not get.
     """
     await certificates.renew_if_needed()
+    node = memory.node(me)
+    if node is None or not node.is_connected or node.addr != config.address:
+        return _ELSEWHERE_SECONDS
     member = await membership.find(me)
     url = peer_url(config.address, config.etcd_port)
     if url not in member.peer_urls:
@@ -58,6 +64,14 @@ async def update_own_records(
         _log.info("manager address changed", address=config.address)
     await manager_list.update_address(me, manager_info(config, member.id))
     return _OWN_RECORDS_SECONDS
+
+
+def moves_a_manager(event: Event, _: View) -> bool:
+    """Whether a manager's node has a new IP address, as when it is taken back from a copy."""
+    before, after = event.before, event.after
+    if not isinstance(before, Node) or not isinstance(after, Node):
+        return False
+    return after.manager is not None and before.addr != after.addr
 
 
 async def unless_elsewhere(

@@ -8,6 +8,7 @@ ANY_ID = "[0-9a-f]" * 64
 
 ROLES = "roles.json"
 JOURNAL = "agent.json"
+MACHINE = "machine.json"
 SHARES = "shares.json"
 PLUGIN_LISTS = "plugin-lists.json"
 
@@ -20,6 +21,7 @@ VOLUMES, VOLUME, OUTDATED = "volumes", "volume.json", "outdated.json"
 JSON_OBJECTS = (
     ROLES,
     JOURNAL,
+    MACHINE,
     SHARES,
     PLUGIN_LISTS,
     f"{NETWORKS}/**/{ANY_ID}.json",

@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 
 from shoal.common.clock import monotonic
+from shoal.common.cluster.admitted_machine import needs_admission
 from shoal.common.engine_http.server import bind_unix
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crash_message
@@ -42,6 +43,7 @@ class Supervisor:
     ) -> None:
         self._signal_reader, self._signal_writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         self._address_watch = AddressWatch(config)
+        self._needs_admission = needs_admission(config)
         self._processes = Processes(
             config,
             programs,
@@ -72,7 +74,7 @@ class Supervisor:
             signal.signal(number, lambda *_: None)
         signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)
         self._hold_for_mesh()
-        self._request_handler.start_all()
+        self._request_handler.start_all(only_agent=self._needs_admission)
         while not self._stopped:
             self._write_pids()
             self._step()

@@ -59,15 +59,22 @@ class RequestHandler:
         self._shutting_down = False
         self._is_machine_stopping = False
 
-    def start_all(self) -> None:
-        """Start the agent, and etcd and the manager if they are desired."""
-        processes = self._processes
-        if self._desired.etcd is not None:
-            processes.etcd_command = self._desired.etcd
-            processes.etcd.start_supervised()
-        if self._desired.manager:
-            processes.manager.start_supervised()
-        processes.agent.start_supervised()
+    def start_all(self, *, only_agent: bool) -> None:
+        """Start the agent, and etcd and the manager if they are desired.
+
+        With `only_agent`, those two wait until the agent requests the manager.
+        """
+        if not only_agent:
+            self._resume_etcd()
+            if self._desired.manager:
+                self._processes.manager.start_supervised()
+        self._processes.agent.start_supervised()
+
+    def _resume_etcd(self) -> None:
+        """Start the desired etcd, unless this supervisor has already started one."""
+        if self._desired.etcd is not None and self._processes.etcd_command is None:
+            self._processes.etcd_command = self._desired.etcd
+            self._processes.etcd.start_supervised()
 
     def stop_all(self, then: Callable[[], None], *, is_machine_stopping: bool = False) -> None:
         """Stop manager, agent and etcd in order, without changing the desired state.
@@ -207,6 +214,7 @@ class RequestHandler:
             reply(error)
 
         self._save(msgspec.structs.replace(before, manager=True))
+        self._resume_etcd()
         self._processes.manager.start(started)
 
     def _start_etcd(self, etcd: EtcdCommand, once: tuple[str, ...], reply: SendReply) -> None:

@@ -1,5 +1,6 @@
 """A host that starts from a copy of a node's disk takes nothing from the running original."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -47,6 +48,23 @@ def copy_disk(cluster: Cluster, source: str, target: str) -> None:
         cluster.sandbox("kill", host)
     shutil.rmtree(states[1])
     subprocess.run(["cp", "-a", *states], check=True)
+    (states[1] / "host.log").write_bytes(b"")
+
+
+def started_programs(cluster: Cluster, host: str) -> set[str]:
+    """Return what the supervisor has started since the host got its disk."""
+    log = (cluster.run_directory(host).parent / "state" / "host.log").read_text()
+    return {json.loads(line)["child"] for line in log.splitlines() if "child started" in line}
+
+
+def manager_status(cluster: Cluster, node: str) -> str:
+    form = "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}}"
+    return cluster.docker("m1", "node", "inspect", "-f", form, node)
+
+
+def await_write(cluster: Cluster) -> None:
+    words = ("node", "update", "--label-add=a=b", "m1")
+    eventually(lambda: cluster.run("m1", *words).returncode, (0).__eq__)
 
 
 def await_db(cluster: Cluster, host: str) -> dict[str, str]:
@@ -116,20 +134,38 @@ def test_copy_stays_out_over_restarts_and_a_moved_disk_works(flags: tuple[str, .
 
 @pytest.mark.release
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
-def test_copy_of_a_manager_stops_its_store_and_leaves_the_member(
-    flags: tuple[str, ...],
-) -> None:
+def test_copy_of_a_manager_never_starts_its_store(flags: tuple[str, ...]) -> None:
     with running_db(3, 1, "m2", *flags) as cluster:
-        form = "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}}"
-        before = cluster.docker("m1", "node", "inspect", "-f", form, "m2")
+        before = manager_status(cluster, "m2")
         start_clone(cluster, "m2", "w1")
-        eventually(lambda: cluster.pids("w1"), lambda p: not (p["manager"] or p["etcd"]))
+        cluster.sandbox("stop", "w1")
+        cluster.sandbox("start", "w1")
+        await_refusal(cluster, "w1")
+        assert started_programs(cluster, "w1") == {"agent"}
         cluster.docker("w1", "swarm", "leave", "--force")
-        eventually(
-            lambda: cluster.docker("m1", "node", "inspect", "-f", form, "m2"), before.__eq__
-        )
+        eventually(lambda: manager_status(cluster, "m2"), before.__eq__)
         cluster.sandbox("kill", "m3")  # the quorum now needs the original
-        eventually(
-            lambda: cluster.run("m1", "node", "update", "--label-add=a=b", "m2").returncode,
-            (0).__eq__,
-        )
+        await_write(cluster)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
+def test_moved_disk_of_a_manager_votes_again(flags: tuple[str, ...]) -> None:
+    with running_db(3, 1, "m2", *flags) as cluster:
+        node = cluster.call("m2", "/info")["Swarm"]["NodeID"]
+        copy_disk(cluster, "m2", "w1")
+        cluster.sandbox("start", "w1")
+        await_db(cluster, "w1")
+        address = cluster.call("w1", "/info")["Swarm"]["NodeAddr"]
+        eventually(lambda: manager_status(cluster, node), f"{address}:2377 reachable".__eq__)
+        cluster.sandbox("kill", "m3")
+        await_write(cluster)
+
+
+@pytest.mark.release
+def test_moved_disk_of_a_manager_starts_if_the_quorum_needs_it() -> None:
+    with running_db(2, 1, "m2", "--mesh") as cluster:
+        copy_disk(cluster, "m2", "w1")
+        cluster.sandbox("start", "w1")
+        await_write(cluster)
+        await_db(cluster, "w1")

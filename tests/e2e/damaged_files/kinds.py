@@ -51,7 +51,7 @@ KINDS = (
     Kind(r"(?!volumes/).*\.spare", Outcome.SPARE),
     Kind(r"manager/data\.key\.sealed", Outcome.APART, is_rare=True, test=_VITAL),
     Kind(r"mesh/removed", Outcome.APART, is_rare=True, test=_RECORDS),
-    Kind(r"agent\.json|roles\.json|release\.json", Outcome.REBUILT),
+    Kind(r"agent\.json|machine\.json|roles\.json|release\.json", Outcome.REBUILT),
     Kind(r"manager/alerts\.json|plugin-lists\.json", Outcome.REBUILT),
     Kind(r"mesh/endpoints\.json", Outcome.REBUILT, is_rare=True),
     Kind(r"host\.lock|roles\.json\.new|new-since-0\.3|charts|charts-hours", Outcome.HARMLESS),

@@ -2,16 +2,19 @@
 
 import asyncio
 from datetime import timedelta
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.node_holders import Verdict, judge, with_holder_heard
-from manager.membership.manager_addresses import unless_elsewhere
+from manager.membership.manager_addresses import unless_elsewhere, update_own_records
 from manager.membership.node_copies import NodeCopies
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.store.commit import Commit
 from manager.store.tables import Tables
+from shoal.common.host.config import HostConfig
 from shoal.model.assignment import Stamp
 from shoal.model.errors import AlreadyExists, Unavailable
 from shoal.model.node_identity import Machine, NodeHolder
@@ -169,6 +172,23 @@ async def test_copied_manager_leaves_the_stored_addresses_alone() -> None:
     assert not updates
     await unless_elsewhere(view, "n1", "192.0.2.1", update)
     assert updates
+
+
+async def test_manager_stores_its_new_address_only_with_a_session_from_there() -> None:
+    contest, certificates, store = Contest(), AsyncMock(), AsyncMock()
+    store.find.return_value = SimpleNamespace(id=7, peer_urls=("https://192.0.2.1:2384",))
+    config = HostConfig(address="192.0.2.2")
+    parts = (certificates, config, "n1", contest.view, store, store, store)
+
+    contest.lose_session()
+    await update_own_records(*parts)
+    certificates.renew_if_needed.assert_awaited_once()  # a session needs a valid one
+    assert not store.mock_calls
+
+    contest.view.put(make_node(addr="192.0.2.2"))
+    await update_own_records(*parts)
+    store.member_update.assert_awaited_once_with(7, ("https://192.0.2.2:2384",))
+    assert store.update_address.await_args.args[1].addr == "192.0.2.2:2377"
 
 
 def register(manager, machine: Machine, node: str = "w1"):

@@ -1,0 +1,76 @@
+"""Records on the node's disk which machine the managers have last admitted. Blocking.
+
+A disk that starts in another machine has moved, or is a copy. Only the managers can tell which,
+and a copy's etcd must not vote or acknowledge entries in the original's name.
+"""
+
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from shoal.common.cluster.host_addresses import list_interfaces
+from shoal.common.host.boots import host_boot_id
+from shoal.common.host.config import HostConfig
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
+from shoal.common.linux.synced_files import replace_file
+from shoal.model.node_identity import Machine
+from shoal.model.state_records import MACHINE
+
+_log = structlog.get_logger(__name__)
+
+_NO_MACHINE = Machine(boot_id="")
+
+
+def needs_admission(config: HostConfig) -> bool:
+    """Whether this machine was refused, or has booted with a new hostname or IP address.
+
+    An IP address that is missing does not count, because a VPN's may come later.
+    """
+    admitted = _load(config)
+    if admitted is None:  # a new node, or one of a release before 0.5
+        return False
+    here = _this_machine(config)
+    has_known_addresses = bool(here.addresses) and {*here.addresses} <= {*admitted.addresses}
+    is_reboot = here.hostname == admitted.hostname and has_known_addresses
+    return here.boot_id != admitted.boot_id and not is_reboot
+
+
+def record_admission(config: HostConfig) -> None:
+    """Record that a manager has given this machine the node's session."""
+    _save(config, _this_machine(config))
+
+
+def record_refusal(config: HostConfig) -> None:
+    """Record that another machine is this node."""
+    _save(config, _NO_MACHINE)
+
+
+def _this_machine(config: HostConfig) -> Machine:
+    interfaces = list_interfaces(config.link_prefix)
+    return Machine(
+        boot_id=host_boot_id(Path(config.run)),
+        hostname=config.hostname,
+        addresses=tuple(address for link in interfaces for address in link.addresses),
+    )
+
+
+def _load(config: HostConfig) -> Machine | None:
+    try:
+        return read_json(Path(config.state, MACHINE), Machine)
+    except FileNotFoundError:
+        return None
+    except DamagedFile as damage:
+        _log.warning("damaged file is rebuilt", path=str(damage.path), reason=damage.cause)
+        return _NO_MACHINE
+
+
+def _save(config: HostConfig, machine: Machine) -> None:
+    file = Path(config.state, MACHINE)
+    try:
+        if _load(config) != machine:
+            if file.is_dir():
+                delete_damaged(file)
+            replace_file(file, msgspec.json.encode(machine))
+    except OSError as error:  # a full disk must not end the node's session
+        _log.warning("admitted machine not recorded", path=str(file), reason=str(error))

@@ -1,0 +1,118 @@
+"""When the manager of a disk that boots in another machine may start."""
+
+import asyncio
+
+import pytest
+
+from agent.cluster import machine_admission
+from agent.cluster.machine_admission import ASK_SECONDS, SILENCE_SECONDS, MachineAdmission
+from shoal.common.cluster import admitted_machine
+from shoal.common.cluster.admitted_machine import (
+    needs_admission,
+    record_admission,
+    record_refusal,
+)
+from shoal.common.cluster.host_addresses import Interface
+from shoal.common.host.boots import SANDBOX_BOOT_FILE
+from shoal.common.host.config import HostConfig
+from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
+
+LAN, VPN, OTHER = "192.0.2.1", "198.51.100.1", "192.0.2.2"
+
+
+@pytest.fixture
+def boot(tmp_path, monkeypatch):
+    def start(boot_id="a", hostname="m1", addresses=(LAN, VPN)):
+        (tmp_path / SANDBOX_BOOT_FILE).write_text(boot_id)
+        links = [Interface("eth0", addresses)]
+        monkeypatch.setattr(admitted_machine, "list_interfaces", lambda _: links)
+        return HostConfig(state=str(tmp_path), run=str(tmp_path), hostname=hostname)
+
+    return start
+
+
+@pytest.mark.parametrize(
+    ("machine", "waits"),
+    [
+        pytest.param(("b", "m1", (LAN, VPN)), False, id="reboot"),
+        pytest.param(("b", "m1", (LAN,)), False, id="late VPN"),
+        pytest.param(("a", "m2", (OTHER,)), False, id="same boot"),
+        pytest.param(("b", "m1", (OTHER, VPN)), True, id="new address"),
+        pytest.param(("b", "m2", (LAN, VPN)), True, id="new hostname"),
+        pytest.param(("b", "m1", ()), True, id="no network yet"),
+    ],
+)
+def test_only_another_machine_needs_admission(boot, machine, waits):
+    record_admission(boot())
+    assert needs_admission(boot(*machine)) is waits
+
+
+def test_node_without_a_record_needs_no_admission(boot):
+    assert not needs_admission(boot())
+
+
+def test_refusal_lasts_until_the_next_admission(boot):
+    record_admission(boot())
+    record_refusal(boot())
+    assert needs_admission(boot())
+    record_admission(boot())
+    assert not needs_admission(boot())
+
+
+@pytest.mark.parametrize("damage", ["touch", "mkdir"])
+def test_damaged_record_counts_as_another_machine_until_an_admission(boot, tmp_path, damage):
+    getattr(tmp_path / "machine.json", damage)()
+    assert needs_admission(boot())
+    record_admission(boot())
+    assert not needs_admission(boot())
+
+
+@pytest.fixture
+def others():
+    """The stores of the other managers; None for a host that is silent."""
+    return [None, None]
+
+
+@pytest.fixture
+def admission(boot, others, monkeypatch):
+    async def ask(own):
+        return HostQuorum(
+            managers=tuple(
+                ManagerContact(node_id="", name="", responds=store is not None, store=store)
+                for store in (own, *others)
+            )
+        )
+
+    async def inline(function, *arguments):  # virtual time would not wait for a thread
+        return function(*arguments)
+
+    monkeypatch.setattr(machine_admission.asyncio, "to_thread", inline)
+    record_admission(boot())
+    return MachineAdmission(boot("b", "m2"), ask)
+
+
+@pytest.mark.looptime
+async def test_manager_waits_for_as_long_as_the_others_are_undecided(admission):
+    loop, pause = asyncio.get_running_loop(), SILENCE_SECONDS - 1
+    began = loop.time()
+    for number, is_admitted in enumerate((False, False, False, True), start=1):
+        loop.call_later(number * pause, admission.answered, is_admitted)
+    await admission.wait()
+    assert loop.time() - began == pytest.approx(4 * pause)
+
+
+@pytest.mark.looptime
+@pytest.mark.parametrize(
+    ("others", "seconds"),
+    [
+        ([StoreState(), None], ASK_SECONDS),
+        ([StoreState(), StoreState(has_quorum=True)], SILENCE_SECONDS),
+        ([StoreState(), None, None, None], SILENCE_SECONDS),
+        ([None, None], SILENCE_SECONDS),
+    ],
+)
+async def test_unanswered_manager_starts_early_only_to_complete_a_quorum(admission, seconds):
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    await admission.wait()
+    assert loop.time() - began == pytest.approx(seconds)
