@@ -107,6 +107,8 @@ class Membership(Protocol):
         """Whether a manager runs on this host."""
         ...
 
+    async def start_manager(self) -> None: ...
+
     @property
     def mesh_error(self) -> str: ...
 
@@ -185,6 +187,7 @@ class ClusterGateway:
     @handles(docker_routes.SWARM_UNLOCK, stream=True)
     async def unlock(self, call: Call) -> web.StreamResponse:
         if _is_locked(self._membership.swarm_section()):
+            await self._membership.start_manager()  # it may wait for this machine's admission
             return await reverse_proxy.forward(call, self._locked_manager)
         return await self.serve(call)
 

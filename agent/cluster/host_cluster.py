@@ -26,7 +26,7 @@ from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
-from shoal.common.cluster.admitted_machine import record_refusal
+from shoal.common.cluster.admitted_machine import forget_admission, record_refusal
 from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
 from shoal.common.cluster.known_managers import load_managers
 from shoal.common.cluster.vital_files import keep_spare_copies, why_not_a_node
@@ -197,9 +197,9 @@ class HostCluster:
         self.on_removal(True)
         self._has_identity.clear()
         await self.mesh.disconnect(why)  # first: its key takes the original's paths
+        await asyncio.to_thread(record_refusal, self._config)
         if current.get().role is Role.MANAGER:
             await self.manager.stop_removed()
-        await asyncio.to_thread(record_refusal, self._config)
         await agent.give_up_tasks()
 
     def retry_after_removal(self) -> None:
@@ -256,10 +256,15 @@ class HostCluster:
         while True:
             keep_spare_copies(self._config)
             if seen.role is Role.MANAGER:
-                await self.manager.start(agent.manager_addresses())
+                await self.start_manager()
             else:
                 await self.manager.stop()
             seen = await current.changed(seen)
+
+    async def start_manager(self) -> None:
+        """Start this node's manager, also if the machine is not admitted yet. Idempotent."""
+        if self._agent is not None:
+            await self.manager.start(self._agent.manager_addresses())
 
     async def leave(self) -> None:
         """Stop the node's session, manager and tasks, and delete its identity and mesh."""
@@ -280,9 +285,7 @@ class HostCluster:
         self._agent = self._current = self._renewal = self._attachments = None
         self._identity_removed.set()
         self._removed = ""
-        await asyncio.to_thread(self.identity_store.remove)
-        advertise.forget_addresses(self._config)
-        await self.mesh.remove()
+        await self._remove_node_files()
         _log.info("left the cluster", node=current.get().node_id)
 
     async def leave_damaged(self) -> None:
@@ -291,11 +294,15 @@ class HostCluster:
         if self.remove_task_containers is not None:
             await self.remove_task_containers()
         await asyncio.to_thread(Journal(Path(self._config.state)).remove)
-        await asyncio.to_thread(self.identity_store.remove)
-        advertise.forget_addresses(self._config)
-        await self.mesh.remove()
+        await self._remove_node_files()
         self.damage = ""
         _log.info("left the cluster")
+
+    async def _remove_node_files(self) -> None:
+        await asyncio.to_thread(self.identity_store.remove)
+        await asyncio.to_thread(forget_admission, self._config)
+        advertise.forget_addresses(self._config)
+        await self.mesh.remove()
 
     # -- users' containers on cluster networks
 

@@ -8,7 +8,7 @@ import structlog
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.cluster.admitted_machine import needs_admission, record_admission
+from shoal.common.cluster.admitted_machine import needs_admission, record_admission, was_refused
 from shoal.common.host.config import HostConfig
 from shoal.model.api.quorum import HostQuorum, StoreState
 
@@ -47,10 +47,11 @@ class MachineAdmission:
         if not await asyncio.to_thread(needs_admission, self._config):
             return
         _log.info("the manager starts once another manager has admitted this machine")
+        is_copy = await asyncio.to_thread(was_refused, self._config)
         try:
             while not self._admitted.is_set():
                 self._answered.clear()
-                async with awake_timeout(SILENCE_SECONDS):
+                async with awake_timeout(None if is_copy else SILENCE_SECONDS):
                     if not await self._wait_for_answer():
                         _log.warning("the other managers have no quorum, so this one starts")
                         return
@@ -64,7 +65,7 @@ class MachineAdmission:
         """
         while not await wait_for_event(self._answered, ASK_SECONDS):
             found = await self._ask(StoreState())
-            has_quorum = any(m.store is not None and m.store.has_quorum for m in found.managers)
-            if found.has_majority and not has_quorum:
+            stores = [manager.store for manager in found.managers if manager.store is not None]
+            if len(stores) >= found.needed and not any(store.has_quorum for store in stores):
                 return self._answered.is_set()
         return True

@@ -169,3 +169,19 @@ def test_moved_disk_of_a_manager_starts_if_the_quorum_needs_it() -> None:
         cluster.sandbox("start", "w1")
         await_write(cluster)
         await_db(cluster, "w1")
+
+
+@pytest.mark.release
+def test_moved_disk_of_a_manager_can_be_unlocked_while_the_others_are_off() -> None:
+    with running_db(2, 1, "m2", "--mesh") as cluster:
+        cluster.docker("m1", "swarm", "update", "--autolock=true")
+        key = cluster.docker("m1", "swarm", "unlock-key", "-q")
+        for host in ("m1", "m2"):
+            plain_key = cluster.run_directory(host).parent / "state/manager/data.key"
+            eventually(plain_key.exists, False.__eq__)
+        cluster.sandbox("kill", "m1")
+        copy_disk(cluster, "m2", "w1")
+        for host in ("w1", "m1"):
+            cluster.sandbox("start", host)
+            cluster.docker(host, "swarm", "unlock", stdin=f"{key}\n")
+        await_write(cluster)

@@ -4,12 +4,13 @@ A disk that starts in another machine has moved, or is a copy. Only the managers
 and a copy's etcd must not vote or acknowledge entries in the original's name.
 """
 
+import subprocess
 from pathlib import Path
 
 import msgspec
 import structlog
 
-from shoal.common.cluster.host_addresses import list_interfaces
+from shoal.common.cluster.host_addresses import machine_addresses
 from shoal.common.host.boots import host_boot_id
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
@@ -25,15 +26,21 @@ _NO_MACHINE = Machine(boot_id="")
 def needs_admission(config: HostConfig) -> bool:
     """Whether this machine was refused, or has booted with a new hostname or IP address.
 
-    An IP address that is missing does not count, because a VPN's may come later.
+    An IP address that is missing does not count, because its network may come up later.
     """
     admitted = _load(config)
     if admitted is None:  # a new node, or one of a release before 0.5
         return False
+    if admitted.boot_id == host_boot_id(Path(config.run)):
+        return False
     here = _this_machine(config)
     has_known_addresses = bool(here.addresses) and {*here.addresses} <= {*admitted.addresses}
-    is_reboot = here.hostname == admitted.hostname and has_known_addresses
-    return here.boot_id != admitted.boot_id and not is_reboot
+    return here.hostname != admitted.hostname or not has_known_addresses
+
+
+def was_refused(config: HostConfig) -> bool:
+    """Whether the managers' last answer was a refusal. A damaged record counts as one."""
+    return _load(config) == _NO_MACHINE
 
 
 def record_admission(config: HostConfig) -> None:
@@ -46,13 +53,19 @@ def record_refusal(config: HostConfig) -> None:
     _save(config, _NO_MACHINE)
 
 
+def forget_admission(config: HostConfig) -> None:
+    """Delete the record, when the host leaves its cluster."""
+    delete_damaged(Path(config.state, MACHINE))
+
+
 def _this_machine(config: HostConfig) -> Machine:
-    interfaces = list_interfaces(config.link_prefix)
-    return Machine(
-        boot_id=host_boot_id(Path(config.run)),
-        hostname=config.hostname,
-        addresses=tuple(address for link in interfaces for address in link.addresses),
-    )
+    try:
+        addresses = machine_addresses(config.link_prefix)
+    except (OSError, subprocess.CalledProcessError) as error:
+        _log.warning("cannot list this machine's IP addresses", reason=str(error))
+        addresses = ()
+    boot_id = host_boot_id(Path(config.run))
+    return Machine(boot_id=boot_id, hostname=config.hostname, addresses=addresses)
 
 
 def _load(config: HostConfig) -> Machine | None:

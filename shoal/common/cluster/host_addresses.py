@@ -103,6 +103,19 @@ def addresses_by_interface() -> Mapping[str, tuple[str, ...]]:
     return _parse_addresses(_ip_address_show())
 
 
+def machine_addresses(link_prefix: str) -> tuple[str, ...]:
+    """Return this machine's addresses, without those of VPNs and containers' bridges."""
+    listed = _ip_address_show()
+    links = msgspec.json.decode(listed or b"[]")
+    tunnels = {link.get("ifname") for link in links if link.get("link_type") == "none"}
+    return tuple(
+        address
+        for name, addresses in _parse_addresses(listed).items()
+        if not (name in tunnels or name.startswith(link_prefix) or is_for_containers(name))
+        for address in addresses
+    )
+
+
 def _ip_address_show() -> bytes:
     command = ["ip", "-json", "address", "show", "up", "scope", "global"]
     return subprocess.run(command, capture_output=True, check=True).stdout

@@ -1,31 +1,39 @@
 """When the manager of a disk that boots in another machine may start."""
 
 import asyncio
+import json
 
 import pytest
 
 from agent.cluster import machine_admission
 from agent.cluster.machine_admission import ASK_SECONDS, SILENCE_SECONDS, MachineAdmission
-from shoal.common.cluster import admitted_machine
+from shoal.common.cluster import host_addresses
 from shoal.common.cluster.admitted_machine import (
     needs_admission,
     record_admission,
     record_refusal,
 )
-from shoal.common.cluster.host_addresses import Interface
 from shoal.common.host.boots import SANDBOX_BOOT_FILE
 from shoal.common.host.config import HostConfig
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
 
-LAN, VPN, OTHER = "192.0.2.1", "198.51.100.1", "192.0.2.2"
+LAN, PUBLIC, OTHER = "192.0.2.1", "198.51.100.1", "192.0.2.2"
 
 
 @pytest.fixture
 def boot(tmp_path, monkeypatch):
-    def start(boot_id="a", hostname="m1", addresses=(LAN, VPN)):
+    def start(boot_id="a", hostname="m1", addresses=(LAN, PUBLIC)):
         (tmp_path / SANDBOX_BOOT_FILE).write_text(boot_id)
-        links = [Interface("eth0", addresses)]
-        monkeypatch.setattr(admitted_machine, "list_interfaces", lambda _: links)
+        links = [
+            {"ifname": name, "link_type": kind, "addr_info": [{"local": ip} for ip in ips]}
+            for name, kind, ips in (
+                ("br-lan", "ether", addresses),
+                ("wg0", "none", ["203.0.113.1"]),
+                ("docker0", "ether", ["203.0.113.2"]),
+            )
+        ]
+        listed = json.dumps(links).encode()
+        monkeypatch.setattr(host_addresses, "_ip_address_show", lambda: listed)
         return HostConfig(state=str(tmp_path), run=str(tmp_path), hostname=hostname)
 
     return start
@@ -34,17 +42,27 @@ def boot(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("machine", "waits"),
     [
-        pytest.param(("b", "m1", (LAN, VPN)), False, id="reboot"),
-        pytest.param(("b", "m1", (LAN,)), False, id="late VPN"),
+        pytest.param(("b", "m1", (LAN, PUBLIC)), False, id="reboot"),
+        pytest.param(("b", "m1", (LAN,)), False, id="late network"),
         pytest.param(("a", "m2", (OTHER,)), False, id="same boot"),
-        pytest.param(("b", "m1", (OTHER, VPN)), True, id="new address"),
-        pytest.param(("b", "m2", (LAN, VPN)), True, id="new hostname"),
+        pytest.param(("b", "m1", (OTHER, PUBLIC)), True, id="new address"),
+        pytest.param(("b", "m2", (LAN, PUBLIC)), True, id="new hostname"),
         pytest.param(("b", "m1", ()), True, id="no network yet"),
     ],
 )
 def test_only_another_machine_needs_admission(boot, machine, waits):
     record_admission(boot())
     assert needs_admission(boot(*machine)) is waits
+
+
+def test_missing_ip_program_only_makes_the_next_boot_wait(boot, monkeypatch, tmp_path):
+    config = boot()
+    monkeypatch.undo()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    record_admission(config)
+    assert not needs_admission(config)
+    (tmp_path / SANDBOX_BOOT_FILE).write_text("b")
+    assert needs_admission(config)
 
 
 def test_node_without_a_record_needs_no_admission(boot):
@@ -69,7 +87,7 @@ def test_damaged_record_counts_as_another_machine_until_an_admission(boot, tmp_p
 
 @pytest.fixture
 def others():
-    """The stores of the other managers; None for a host that is silent."""
+    """The stores of the other managers; None for a host that answers with an error."""
     return [None, None]
 
 
@@ -78,7 +96,7 @@ def admission(boot, others, monkeypatch):
     async def ask(own):
         return HostQuorum(
             managers=tuple(
-                ManagerContact(node_id="", name="", responds=store is not None, store=store)
+                ManagerContact(node_id="", name="", responds=True, store=store)
                 for store in (own, *others)
             )
         )
@@ -116,3 +134,11 @@ async def test_unanswered_manager_starts_early_only_to_complete_a_quorum(admissi
     began = loop.time()
     await admission.wait()
     assert loop.time() - began == pytest.approx(seconds)
+
+
+@pytest.mark.looptime
+async def test_refused_copy_stays_off_while_no_manager_answers(admission, boot):
+    record_refusal(boot())
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(3 * SILENCE_SECONDS):
+            await admission.wait()
