@@ -11,6 +11,8 @@ import pytest
 
 from shoal.model.stored_causes import Why
 from tests.e2e.cluster import Cluster
+from tests.e2e.mesh_cluster import running_mesh
+from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.polling import eventually
 
 pytestmark = [
@@ -185,3 +187,16 @@ def test_moved_disk_of_a_manager_can_be_unlocked_while_the_others_are_off() -> N
             cluster.sandbox("start", host)
             cluster.docker(host, "swarm", "unlock", stdin=f"{key}\n")
         await_write(cluster)
+
+
+@pytest.mark.release
+@needs_ssh_hosts
+def test_repair_reconnects_managers_that_all_boot_with_new_addresses() -> None:
+    with running_mesh(2, 2) as hosts:
+        for old, new in (("m1", "w1"), ("m2", "w2")):
+            copy_disk(hosts, old, new)
+        for host in ("w1", "w2"):
+            hosts.sandbox("start", host)
+        with ssh_hosts(hosts.plan, ("w1", "w2")) as laptop:
+            said = laptop.shoal("-H", "ssh://w1", "node", "repair", "w1", "w2")
+        assert "have a quorum again" in said
