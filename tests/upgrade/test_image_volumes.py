@@ -87,7 +87,9 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     assert "except those of shop_db, which" in run("node", "drain", "--timeout=60s", "w1")
     assert cluster.containers_on("m1", "shop_seeded")
     assert not cluster.containers_of("shop_db")
-    move = re.search(r"shoal (volume move (\w+) --node w1 --to) NODE", run("status", status=1))
+    advice = re.compile(r"shoal (volume move (\w+) --node w1 --to) NODE")
+    # A waiting task becomes a problem only after `SETTLING`.
+    move = eventually(lambda: advice.search(run("status", status=1)), bool)
     assert move[2] in run("volume", "ls")
     run(*shlex.split(move[1]), "m1")
     assert inside(cluster, "m1", "shop_db", "cat /data/file") == "saved"
