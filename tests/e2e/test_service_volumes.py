@@ -165,7 +165,7 @@ def test_stale_volume_is_not_reused_after_node_loss_or_restore(
     assert "Restored volume books on m1" in run("volume", "restore", "books", archive)
     assert inside(pair, "m1", "books", "cat /v/n; echo new >/v/n") == "old"
     start_empty = "docker service update --label-add shoal.volumes.abandon=w1 vault_db"
-    assert start_empty in shoal(pair, "m1", "status", status=1)
+    eventually(lambda: shoal(pair, "m1", "status", status=1), lambda text: start_empty in text)
     docker(*start_empty.split()[1:], "--detach")
     assert inside(pair, "m1", "vault_db", "ls /anonymous") == ""
 
