@@ -65,7 +65,7 @@ class MachineAdmission:
         """
         while not await wait_for_event(self._answered, ASK_SECONDS):
             found = await self._ask(StoreState())
-            stores = [manager.store for manager in found.managers if manager.store is not None]
+            stores = [m.store for m in found.managers if m.store is not None and not m.damage]
             if len(stores) >= found.needed and not any(store.has_quorum for store in stores):
                 return self._answered.is_set()
         return True

@@ -126,6 +126,7 @@ async def test_manager_waits_for_as_long_as_the_others_are_undecided(admission):
         ([StoreState(), None], ASK_SECONDS),
         ([StoreState(), StoreState(has_quorum=True)], SILENCE_SECONDS),
         ([StoreState(), None, None, None], SILENCE_SECONDS),
+        ([StoreState(damage="it is empty"), None], SILENCE_SECONDS),
         ([None, None], SILENCE_SECONDS),
     ],
 )
