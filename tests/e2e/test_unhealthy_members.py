@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 import pytest
 
@@ -81,4 +82,7 @@ def test_pair_survives_a_lost_quorum_and_a_bad_update(pair):
     assert "its health check fails" in update.stdout
     assert "shoal app stop" not in update.stdout
     await_visitors("kv1", "kv2")
-    assert container_of(cluster, "m1", "pair_kv2") == second
+    # kv2 is updated first if it still counts as rejoining.
+    (skipped,) = re.findall(r"Service (\w+)  Skipped", update.stdout)
+    before = first | {"kv2": second}
+    assert container_of(cluster, "m1", f"pair_{skipped}") == before[skipped]
