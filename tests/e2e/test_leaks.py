@@ -93,6 +93,10 @@ def test_containers_and_networks_leak_no_resources(
         assert grown.pop("etcd", 0) <= MIN_HEAP_BYTES >> 20
         assert all(megabytes <= GROWTH_MB for megabytes in grown.values()), (host, grown)
     # No later round can clean up what these kills leave.
+    for host in HOSTS:  # the supervisor would report a third kill as a crash loop
+        two.sandbox("stop", host)
+        two.sandbox("start", host)
+    eventually(lambda: {two.node_state("m1", host) for host in HOSTS}, {"Ready"}.__eq__)
     _create_kept(two)
     _round(two, rounds, replicas, runs, kill=True)
     check_nothing_left()
