@@ -82,6 +82,7 @@ class LocalManager:
         self._config = config
         self._control = control
         self._saved_managers: list[str] = []
+        self._was_started = False
 
     @property
     def _host(self) -> SupervisorClient:
@@ -126,8 +127,11 @@ class LocalManager:
         try:
             return await self.send_backup(target, snapshot, own)
         except ClusterError:
-            await self._host.stop_manager()
-            await self._host.start_manager()
+            if not self._was_started:  # it waits for this machine's admission
+                await self.stop_removed()
+            if self._was_started:  # also if the admission has just arrived
+                await self._host.stop_manager()
+                await self._host.start_manager()
             raise
 
     async def send_backup(self, target: str, snapshot: bytes, own: HostState) -> bytes:
@@ -187,6 +191,7 @@ class LocalManager:
         """Start the manager; it joins the store through one of the known managers."""
         self._saved_managers = []  # init and join write the file, too
         self.set_managers(known)
+        self._was_started = True
         await self._host.start_manager()
 
     def set_managers(self, known: Sequence[str]) -> None:
@@ -221,6 +226,7 @@ class LocalManager:
 
         That data may be the newest copy, if the cluster was restored from an older backup.
         """
+        self._was_started = False
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=False)
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 from typing import cast
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from aiohttp import web
@@ -19,6 +19,8 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
+from shoal.model.assignment import Assignments, Stamp
+from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.spec.cluster import (
@@ -126,3 +128,27 @@ def test_unchanged_manager_list_is_not_saved_again(monkeypatch: pytest.MonkeyPat
     for known in (["a", "b"], ["a", "b"], ["b", "a"], ["a"], ["a"]):
         manager.set_managers(known)
     assert [call.args[1] for call in save.call_args_list] == [["a", "b"], ["a", "b"], ["a"]]
+
+
+@pytest.mark.parametrize(
+    ("was_started", "last_request"),
+    [(True, ("start_manager", (), {})), (False, ("stop_etcd", (), {"purge_state": False}))],
+)
+async def test_rejected_restore_leaves_the_manager_as_it_was(
+    tmp_path, was_started, last_request
+):
+    async def reject(_):
+        raise InvalidArgument("not a backup")
+
+    router, supervisor = Router(), AsyncMock(SupervisorClient)
+    router.add("POST", "/restore", reject)
+    manager = LocalManager(HostConfig(state=str(tmp_path), run=str(tmp_path)), supervisor)
+    stamp = Stamp(incarnation=1, epoch=1, revision=1)
+    own = HostState(stamp=stamp, assignments=Assignments(), statuses={})
+    if was_started:
+        await manager.start([])
+    async with EngineServer(router) as server:
+        await server.serve_unix(tmp_path / "founding.sock")
+        with pytest.raises(InvalidArgument, match="not a backup"):
+            await manager.restore_in_place("/restore", b"", own, "")
+    assert supervisor.method_calls[-1] == last_request
