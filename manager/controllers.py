@@ -420,7 +420,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.HOST,
         _own_records,
         woken_by=(Node,),
-        only_if=manager_addresses.moves_a_manager,
+        only_if=manager_addresses.connects_a_manager,
     ),
     Controller("own clock", Scope.HOST, _own_clock, start_after=own_clock.CHECK_SECONDS),
     Controller(

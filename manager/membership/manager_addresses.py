@@ -56,7 +56,7 @@ async def update_own_records(
     await certificates.renew_if_needed()
     node = memory.node(me)
     if node is None or not node.is_connected or node.addr != config.address:
-        return _ELSEWHERE_SECONDS
+        return _OWN_RECORDS_SECONDS  # `connects_a_manager` wakes it
     member = await membership.find(me)
     url = peer_url(config.address, config.etcd_port)
     if url not in member.peer_urls:
@@ -66,12 +66,14 @@ async def update_own_records(
     return _OWN_RECORDS_SECONDS
 
 
-def moves_a_manager(event: Event, _: View) -> bool:
-    """Whether a manager's node has a new IP address, as when it is taken back from a copy."""
+def connects_a_manager(event: Event, _: View) -> bool:
+    """Whether a manager's node has got a session, or has it from a new IP address."""
     before, after = event.before, event.after
-    if not isinstance(before, Node) or not isinstance(after, Node):
+    if not isinstance(after, Node) or after.manager is None or not after.is_connected:
         return False
-    return after.manager is not None and before.addr != after.addr
+    if not isinstance(before, Node) or before.manager is None:
+        return True
+    return not before.is_connected or before.addr != after.addr
 
 
 async def unless_elsewhere(
