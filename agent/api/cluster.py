@@ -18,9 +18,9 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinRequest
+from agent.cluster.membership import NodeMembership
 from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
@@ -29,7 +29,6 @@ from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router, handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, NoAnswer, UnixClient, no_answer
-from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.host_problems import HostProblems
@@ -89,14 +88,8 @@ class MembershipCommands(Protocol):
     async def leave(self, *, force: bool) -> None: ...
 
 
-class Membership(Protocol):
+class Membership(NodeMembership, Protocol):
     """This host's cluster membership state; implemented by `HostCluster`."""
-
-    @property
-    def config(self) -> HostConfig: ...
-
-    @property
-    def agent(self) -> ClusterAgent | None: ...
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         """Update the manager list; `incarnation` is the sending manager's, or 0."""

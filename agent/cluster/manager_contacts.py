@@ -7,16 +7,15 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.membership import NodeMembership
 from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.response_parser import parse_error
-from shoal.common.host.config import HostConfig
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.pki.identity import CurrentIdentity, Identity
+from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
 from shoal.model.api.host_problems import advice_of
 from shoal.model.api.host_usage import HostUsage
@@ -33,19 +32,10 @@ _ANSWER_BYTES = 1 << 20
 _OK = 200
 
 
-class Membership(Protocol):
+class Membership(NodeMembership, Protocol):
     """This host's place in its cluster; implemented by `HostCluster`."""
 
     mesh: Mesh
-
-    @property
-    def config(self) -> HostConfig: ...
-
-    @property
-    def agent(self) -> ClusterAgent | None: ...
-
-    @property
-    def identity(self) -> CurrentIdentity | None: ...
 
 
 class ManagerContacts:

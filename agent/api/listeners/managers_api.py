@@ -7,10 +7,9 @@ assignment, so a demotion takes effect immediately. This host's own manager need
 
 from typing import Protocol
 
-from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.membership import NodeMembership
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import peer_of_transport, server_context
@@ -18,17 +17,8 @@ from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied
 
 
-class Membership(Protocol):
-    """Whether this host is in a cluster, and as which node. Implemented by `HostCluster`."""
-
-    @property
-    def config(self) -> HostConfig: ...
-
-    @property
-    def agent(self) -> ClusterAgent | None: ...
-
-    @property
-    def identity(self) -> CurrentIdentity | None: ...
+class Membership(NodeMembership, Protocol):
+    """Tells when this host joins and leaves. Implemented by `HostCluster`."""
 
     async def wait_for_identity(self) -> CurrentIdentity:
         """Wait until this host is a node; return its identity."""
