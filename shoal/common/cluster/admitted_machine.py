@@ -5,6 +5,7 @@ and a copy's etcd must not vote or acknowledge entries in the original's name.
 """
 
 import subprocess
+from enum import Enum, auto
 from pathlib import Path
 
 import msgspec
@@ -23,24 +24,36 @@ _log = structlog.get_logger(__name__)
 _NO_MACHINE = Machine(boot_id="")
 
 
-def needs_admission(config: HostConfig) -> bool:
-    """Whether this machine was refused, or has booted with a new hostname or IP address.
+class Standing(Enum):
+    """What the record says about this machine."""
 
-    An IP address that is missing does not count, because its network may come up later.
+    ADMITTED = auto()
+    CHANGED = auto()
+    """It has booted with a new hostname or IP address."""
+    REFUSED = auto()
+    """The managers' last answer was a refusal, or the record is damaged."""
+
+
+def standing_of_machine(config: HostConfig) -> Standing:
+    """Compare this machine with the record.
+
+    An IP address that is missing is no change, because its network may come up later.
     """
     admitted = _load(config)
     if admitted is None:  # a new node, or one of a release before 0.5
-        return False
+        return Standing.ADMITTED
+    if admitted == _NO_MACHINE:
+        return Standing.REFUSED
     if admitted.boot_id == host_boot_id(Path(config.run)):
-        return False
+        return Standing.ADMITTED
     here = _this_machine(config)
     has_known_addresses = bool(here.addresses) and {*here.addresses} <= {*admitted.addresses}
-    return here.hostname != admitted.hostname or not has_known_addresses
+    is_same = here.hostname == admitted.hostname and has_known_addresses
+    return Standing.ADMITTED if is_same else Standing.CHANGED
 
 
-def was_refused(config: HostConfig) -> bool:
-    """Whether the managers' last answer was a refusal. A damaged record counts as one."""
-    return _load(config) == _NO_MACHINE
+def needs_admission(config: HostConfig) -> bool:
+    return standing_of_machine(config) is not Standing.ADMITTED
 
 
 def record_admission(config: HostConfig) -> None:

@@ -105,13 +105,10 @@ def addresses_by_interface() -> Mapping[str, tuple[str, ...]]:
 
 def machine_addresses(link_prefix: str) -> tuple[str, ...]:
     """Return this machine's addresses, without those of VPNs and containers' bridges."""
-    listed = _ip_address_show()
-    links = msgspec.json.decode(listed or b"[]")
-    tunnels = {link.get("ifname") for link in links if link.get("link_type") == "none"}
     return tuple(
         address
-        for name, addresses in _parse_addresses(listed).items()
-        if not (name in tunnels or name.startswith(link_prefix) or is_for_containers(name))
+        for name, addresses in _parse_addresses(_ip_address_show(), tunnels=False).items()
+        if not (name.startswith(link_prefix) or is_for_containers(name))
         for address in addresses
     )
 
@@ -121,7 +118,7 @@ def _ip_address_show() -> bytes:
     return subprocess.run(command, capture_output=True, check=True).stdout
 
 
-def _parse_addresses(listed: bytes) -> Mapping[str, tuple[str, ...]]:
+def _parse_addresses(listed: bytes, *, tunnels: bool = True) -> Mapping[str, tuple[str, ...]]:
     return {
         link["ifname"]: tuple(
             info["local"]
@@ -130,7 +127,7 @@ def _parse_addresses(listed: bytes) -> Mapping[str, tuple[str, ...]]:
             if not info.get("label", "").endswith(FLOATING_SUFFIX)
         )
         for link in msgspec.json.decode(listed or b"[]")
-        if link.get("ifname")
+        if link.get("ifname") and (tunnels or link.get("link_type") != "none")
     }
 
 

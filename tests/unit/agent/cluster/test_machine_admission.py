@@ -15,6 +15,7 @@ from shoal.common.cluster.admitted_machine import (
 )
 from shoal.common.host.boots import SANDBOX_BOOT_FILE
 from shoal.common.host.config import HostConfig
+from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
 
 LAN, PUBLIC, OTHER = "192.0.2.1", "198.51.100.1", "192.0.2.2"
@@ -143,3 +144,13 @@ async def test_refused_copy_stays_off_while_no_manager_answers(admission, boot):
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(3 * SILENCE_SECONDS):
             await admission.wait()
+
+
+@pytest.mark.looptime
+async def test_wait_is_a_problem_of_the_host_while_it_lasts(admission, tmp_path):
+    loop, problems, seen = asyncio.get_running_loop(), HostProblems(tmp_path), []
+    loop.call_later(1, lambda: seen.extend(problems.all()))
+    loop.call_later(2, admission.answered, True)
+    await admission.wait()
+    assert [problem.id for problem in seen] == ["admission/waiting"]
+    assert not problems.all()
