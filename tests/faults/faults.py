@@ -86,6 +86,8 @@ def upgrade(now: Round) -> Iterator[None]:
     link.symlink_to(now.hosts.earlier_version.shoal)
     now.hosts.sandbox("stop", host)
     now.hosts.sandbox("start", host)
+    state = now.hosts.run_directory(host).parent / "state"
+    shutil.rmtree(state / "overlay2")  # as "Back to 0.1" in docs/upgrade.md says
     yield
     link.unlink()
     now.hosts.sandbox("stop", host)
