@@ -50,5 +50,6 @@ def restore(containers: Path, known: Collection[str]) -> None:
             if found.name not in known:
                 remove(containers / found.name)
     for container_id in known:
-        if not (root / _MOUNTS / container_id / "mount-id").exists():
+        has_link = (root / _LAYERS / container_id / "diff").is_symlink()
+        if not has_link or not (root / _MOUNTS / container_id / "mount-id").exists():
             write(containers / container_id)

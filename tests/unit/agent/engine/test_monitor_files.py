@@ -1,5 +1,6 @@
 """What cAdvisor reads below Docker's root directory to find a container's layer."""
 
+import shutil
 from pathlib import Path
 
 from agent.engine import monitor_files
@@ -37,3 +38,10 @@ def test_restore_syncs_links_with_containers_changed_by_old_version(tmp_path: Pa
     monitor_files.restore(tmp_path / "containers", {"unknown"})
     assert (layer(tmp_path, "unknown") / "written").exists()
     assert [entry.name for entry in (tmp_path / "overlay2").iterdir()] == ["unknown"]
+
+
+def test_restore_brings_back_a_deleted_link(tmp_path: Path) -> None:
+    monitor_files.write(made(tmp_path, "one"))
+    shutil.rmtree(tmp_path / "overlay2")
+    monitor_files.restore(tmp_path / "containers", {"one"})
+    assert (layer(tmp_path, "one") / "written").exists()
