@@ -103,7 +103,7 @@ def test_containers_and_networks_leak_no_resources(
 
 
 def _create_kept(cluster: Cluster) -> None:
-    cluster.docker("m1", "network", "create", "-d", "overlay", "--subnet", "10.66.9.0/27", KEPT)
+    _insist(cluster, "m1", "network", "create", "-d", "overlay", "--subnet=10.66.9.0/27", KEPT)
 
 
 def _round(cluster: Cluster, number: int, replicas: int, runs: int, *, kill: bool) -> None:
