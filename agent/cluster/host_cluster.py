@@ -251,7 +251,7 @@ class HostCluster:
     ) -> None:
         """Start or stop the local manager whenever the certificate's role changes."""
         if current.get().role is Role.MANAGER and agent.knows_other_managers:
-            await admission.wait()
+            await admission.wait(self.manager.hold)
         seen = current.get()
         while True:
             keep_spare_copies(self._config)

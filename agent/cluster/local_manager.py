@@ -32,6 +32,8 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.host.restore_request import request_restore, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
+from shoal.model.api.host_problems import HostProblem, Remedy
+from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.api.shoal_routes import MANAGER_INFO
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
@@ -62,6 +64,18 @@ WORKER_CANNOT_FORCE = (
     "This node is not a swarm manager: only a manager has the state that a new cluster can be "
     "made of."
 )
+_HELD = HostProblem(
+    id="admission/waiting",
+    kind=ProblemKind.QUORUM_AT_RISK,
+    severity=Severity.WARNING,
+    title="The manager waits until the other managers admit this machine",
+    reason="This disk may be a copy: it has booted with a new hostname or IP address, or was"
+    " refused before. If the other managers cannot answer, this one may start without them.",
+    remedies=(
+        Remedy(label="See what the managers answer", command="docker info"),
+        Remedy(label="If this is a copy and its original still runs, turn this machine off"),
+    ),
+)
 
 
 class _Version(SwarmJSON, frozen=True, kw_only=True):
@@ -82,7 +96,8 @@ class LocalManager:
         self._config = config
         self._control = control
         self._saved_managers: list[str] = []
-        self._was_started = False
+        self._is_held = False
+        self._undoing_restore = asyncio.Lock()
 
     @property
     def _host(self) -> SupervisorClient:
@@ -127,11 +142,9 @@ class LocalManager:
         try:
             return await self.send_backup(target, snapshot, own)
         except ClusterError:
-            if not self._was_started:  # it waits for this machine's admission
-                await self.stop_removed()
-            if self._was_started:  # also if the admission has just arrived
+            async with self._undoing_restore:
                 await self._host.stop_manager()
-                await self._host.start_manager()
+                await (self._host.hold_etcd() if self._is_held else self._host.start_manager())
             raise
 
     async def send_backup(self, target: str, snapshot: bytes, own: HostState) -> bytes:
@@ -147,6 +160,7 @@ class LocalManager:
         if status != _OK:
             raise error_from_response(status, answer)
         self._saved_managers = []  # the manager has replaced the file
+        self._end_hold()
         return answer
 
     async def stop_process(self) -> None:
@@ -159,6 +173,7 @@ class LocalManager:
         The settings in `wanted` replace the cluster's.
         """
         request_force_new_cluster(self._config.state)
+        self._end_hold()
         await self._host.stop_manager()
         await self._host.start_manager()
         try:
@@ -191,8 +206,18 @@ class LocalManager:
         """Start the manager; it joins the store through one of the known managers."""
         self._saved_managers = []  # init and join write the file, too
         self.set_managers(known)
-        self._was_started = True
-        await self._host.start_manager()
+        async with self._undoing_restore:
+            self._end_hold()
+            await self._host.start_manager()
+
+    def hold(self) -> None:
+        """Note that the manager is off until this machine is admitted, and report that."""
+        self._is_held = True
+        HostProblems(self._config.run).report(_HELD)
+
+    def _end_hold(self) -> None:
+        self._is_held = False
+        HostProblems(self._config.run).end(_HELD.id)
 
     def set_managers(self, known: Sequence[str]) -> None:
         """Save the addresses that the manager uses to join or rejoin the store."""
@@ -226,13 +251,14 @@ class LocalManager:
 
         That data may be the newest copy, if the cluster was restored from an older backup.
         """
-        self._was_started = False
+        self._end_hold()
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=False)
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
 
     async def stop(self) -> None:
         """Stop manager and etcd permanently, and delete all their data."""
+        self._end_hold()
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=True)
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())

@@ -14,9 +14,6 @@ from shoal.common.cluster.admitted_machine import (
     standing_of_machine,
 )
 from shoal.common.host.config import HostConfig
-from shoal.common.host.host_problems import HostProblems
-from shoal.model.api.host_problems import HostProblem, Remedy
-from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.api.quorum import HostQuorum, StoreState
 
 _log = structlog.get_logger(__name__)
@@ -25,16 +22,6 @@ ASK_SECONDS = 10.0
 """While no manager answers, their agents are asked this often whether they have a quorum."""
 SILENCE_SECONDS = 180.0
 """The agents may be unable to answer, as when all certificates have expired."""
-_WAITING = HostProblem(
-    id="admission/waiting",
-    kind=ProblemKind.QUORUM_AT_RISK,
-    severity=Severity.WARNING,
-    title="The manager waits until the other managers admit this machine",
-    reason="This disk may be a copy: it has booted with a new hostname or IP address, or was"
-    " refused before. The manager and etcd start once it is clear that no other machine is"
-    " this node.",
-    remedies=(Remedy(label="See what the managers answer", command="docker info"),),
-)
 
 AskManagers = Callable[[StoreState], Awaitable[HostQuorum]]
 
@@ -59,18 +46,13 @@ class MachineAdmission:
         await self._admitted.wait()
         await uninterrupted(asyncio.to_thread(record_admission, self._config))
 
-    async def wait(self) -> None:
-        """Return when this host's manager and etcd may start."""
-        problems = HostProblems(self._config.run)
-        try:
-            standing = await asyncio.to_thread(standing_of_machine, self._config)
-            if standing is not Standing.ADMITTED:
-                problems.report(_WAITING)
-                await self._wait_for_admission(is_copy=standing is Standing.REFUSED)
-        finally:
-            problems.end(_WAITING.id)
-
-    async def _wait_for_admission(self, *, is_copy: bool) -> None:
+    async def wait(self, on_wait: Callable[[], None]) -> None:
+        """Return when this host's manager and etcd may start; call `on_wait` unless at once."""
+        standing = await asyncio.to_thread(standing_of_machine, self._config)
+        if standing is Standing.ADMITTED:
+            return
+        on_wait()
+        is_copy = standing is Standing.REFUSED
         try:
             while not self._admitted.is_set():
                 self._answered.clear()

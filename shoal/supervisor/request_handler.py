@@ -17,6 +17,7 @@ from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
     STOP_CONTAINERS_SECONDS,
     DropDescriptor,
+    HoldEtcd,
     KeepDescriptor,
     NeedTime,
     NumberedRequest,
@@ -45,6 +46,7 @@ from shoal.supervisor.systemd import Systemd
 SendReply = Callable[[str], None]
 _CHILDREN_SECONDS = 4 * STOP_SECONDS
 """Timeout for stopping all three child processes, with a margin."""
+_ProcessChange = StartManager | StopManager | StartEtcd | StopEtcd | HoldEtcd
 
 
 class RequestHandler:
@@ -75,6 +77,13 @@ class RequestHandler:
         if self._desired.etcd is not None and self._processes.etcd_command is None:
             self._processes.etcd_command = self._desired.etcd
             self._processes.etcd.start_supervised()
+
+    def _hold_etcd(self, reply: SendReply) -> None:
+        def stopped() -> None:
+            self._processes.etcd_command = None
+            reply("")
+
+        self._processes.etcd.stop(stopped)
 
     def stop_all(self, then: Callable[[], None], *, is_machine_stopping: bool = False) -> None:
         """Stop manager, agent and etcd in order, without changing the desired state.
@@ -112,7 +121,7 @@ class RequestHandler:
             return
         request = call.request
         match request:
-            case StartManager() | StopManager() | StartEtcd() | StopEtcd():
+            case StartManager() | StopManager() | StartEtcd() | StopEtcd() | HoldEtcd():
                 self._change_processes(request, reply)
             case Status():
                 reply("")
@@ -177,17 +186,13 @@ class RequestHandler:
         argv = self._desired.etcd.argv if self._desired.etcd else ()
         return Reply(number=number, error=error, pids=self._processes.pids(), etcd_argv=argv)
 
-    def _change_processes(
-        self, request: StartManager | StopManager | StartEtcd | StopEtcd, reply: SendReply
-    ) -> None:
+    def _change_processes(self, request: _ProcessChange, reply: SendReply) -> None:
         try:
             self._apply_change(request, reply)
         except OSError as error:
             reply(f"the host cannot save its roles: {error}")
 
-    def _apply_change(
-        self, request: StartManager | StopManager | StartEtcd | StopEtcd, reply: SendReply
-    ) -> None:
+    def _apply_change(self, request: _ProcessChange, reply: SendReply) -> None:
         processes = self._processes
         match request:
             case StartManager():
@@ -197,6 +202,8 @@ class RequestHandler:
                 processes.manager.stop(lambda: reply(""))
             case StartEtcd(argv, env, once):
                 self._start_etcd(EtcdCommand(argv, env), once, reply)
+            case HoldEtcd():
+                self._hold_etcd(reply)
             case StopEtcd(purge_state):
                 self._save(msgspec.structs.replace(self._desired, etcd=None))
                 processes.etcd.stop(

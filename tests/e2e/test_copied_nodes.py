@@ -1,5 +1,6 @@
 """A host that starts from a copy of a node's disk takes nothing from the running original."""
 
+import gzip
 import json
 import os
 import shutil
@@ -9,6 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from shoal.common.host.host_problems import HostProblems
+from shoal.model.api.shoal_routes import BACKUP_RESTORE
 from shoal.model.stored_causes import Why
 from tests.e2e.cluster import Cluster
 from tests.e2e.mesh_cluster import running_mesh
@@ -187,6 +190,70 @@ def test_moved_disk_of_a_manager_can_be_unlocked_while_the_others_are_off() -> N
             cluster.sandbox("start", host)
             cluster.docker(host, "swarm", "unlock", stdin=f"{key}\n")
         await_write(cluster)
+
+
+@pytest.mark.release
+def test_waiting_manager_stays_off_after_it_rejects_a_restore() -> None:
+    with running_db(2, 1, "m2", "--mesh") as cluster:
+        cluster.sandbox("kill", "m1")
+        copy_disk(cluster, "m2", "w1")
+        cluster.sandbox("start", "w1")
+        run = cluster.run_directory("w1")
+
+        def is_waiting() -> bool:
+            return "admission/waiting" in [found.id for found in HostProblems(run).all()]
+
+        eventually(is_waiting, bool)
+        roles = run.with_name("state") / "roles.json"
+        etcd = json.loads(roles.read_text())["etcd"]
+        restore = f"http://shoal{BACKUP_RESTORE.path()}?force=1"
+        socket = cluster.hosts["w1"]["docker_host"].removeprefix("unix://")
+        curl = ["curl", "-s", "--unix-socket", socket, "--data-binary", "@-", restore]
+        body = gzip.compress(b"no backup")
+        answer = subprocess.run(curl, input=body, capture_output=True, check=True).stdout
+        assert "etcd" in started_programs(cluster, "w1"), answer
+        assert {name for name, pid in cluster.pids("w1").items() if pid} == {"host", "agent"}
+        assert json.loads(roles.read_text())["etcd"] == etcd
+        cluster.sandbox("start", "m1")
+        await_write(cluster)
+        assert not is_waiting()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("managers", [1, 2])
+def test_last_manager_works_on_a_new_address(managers: int) -> None:
+    with running_db(managers, 2, "w2") as cluster:
+        if managers == 2:
+            cluster.sandbox("kill", "m2")
+        copy_disk(cluster, "m1", "w1")
+        cluster.sandbox("start", "w1")
+        if managers == 2:
+            cluster.docker("w1", "swarm", "init", "--force-new-cluster")
+        address = f"{cluster.hosts['w1']['address']}:2377"
+        eventually(
+            lambda: cluster.run("w1", "swarm", "join-token", "worker").stdout,
+            lambda command: address in command,
+            90,
+        )
+        cluster.docker("w1", "service", "scale", "-d", "db=2")
+        eventually(lambda: len(cluster.containers_on("w2", "db")), (2).__eq__, 90)
+
+
+@pytest.mark.release
+def test_hosts_that_were_copied_before_they_joined_are_separate_nodes() -> None:
+    with running_db(1, 2, "m1") as cluster:
+        cluster.docker("w1", "swarm", "leave")
+        copy_disk(cluster, "w1", "w2")
+        token = cluster.docker("m1", "swarm", "join-token", "-q", "worker")
+        for host in ("w1", "w2"):
+            cluster.sandbox("start", host)
+            cluster.docker(
+                host, "swarm", "join", "--token", token, cluster.hosts["m1"]["address"]
+            )
+        create = ("service", "create", "-d", "--name=all", "--mode=global")
+        cluster.docker("m1", *create, "busybox", "sleep", "10000")
+        eventually(lambda: [cluster.containers_on(host, "all") for host in cluster.hosts], all)
+        assert not copy_problems(cluster)
 
 
 @pytest.mark.release

@@ -15,6 +15,7 @@ from shoal.common.host.supervisor_messages import (
     MAX_DESCRIPTORS,
     MAX_MESSAGE,
     DropDescriptor,
+    HoldEtcd,
     KeepDescriptor,
     NeedTime,
     NumberedRequest,
@@ -63,6 +64,9 @@ class SupervisorClient:
 
     async def stop_etcd(self, *, purge_state: bool) -> Reply:
         return await self._ask(StopEtcd(purge_state))
+
+    async def hold_etcd(self) -> Reply:
+        return await self._ask(HoldEtcd())
 
     async def status(self) -> Reply:
         return await self._ask(Status())

@@ -52,6 +52,10 @@ class StopEtcd(msgspec.Struct, frozen=True, tag=True):
     purge_state: bool
 
 
+class HoldEtcd(msgspec.Struct, frozen=True, tag=True):
+    """Stop etcd until the manager starts again. It keeps its program and flags."""
+
+
 class Status(msgspec.Struct, frozen=True, tag=True):
     """Request the process IDs."""
 
@@ -96,6 +100,7 @@ Request = (
     | StopManager
     | StartEtcd
     | StopEtcd
+    | HoldEtcd
     | Status
     | Ready
     | NeedTime

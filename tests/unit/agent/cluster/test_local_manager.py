@@ -17,6 +17,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.model.assignment import Assignments, Stamp
@@ -131,8 +132,7 @@ def test_unchanged_manager_list_is_not_saved_again(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize(
-    ("was_started", "last_request"),
-    [(True, ("start_manager", (), {})), (False, ("stop_etcd", (), {"purge_state": False}))],
+    ("was_started", "last_request"), [(True, "start_manager"), (False, "hold_etcd")]
 )
 async def test_rejected_restore_leaves_the_manager_as_it_was(
     tmp_path, was_started, last_request
@@ -145,10 +145,13 @@ async def test_rejected_restore_leaves_the_manager_as_it_was(
     manager = LocalManager(HostConfig(state=str(tmp_path), run=str(tmp_path)), supervisor)
     stamp = Stamp(incarnation=1, epoch=1, revision=1)
     own = HostState(stamp=stamp, assignments=Assignments(), statuses={})
+    manager.hold()
     if was_started:
         await manager.start([])
     async with EngineServer(router) as server:
         await server.serve_unix(tmp_path / "founding.sock")
         with pytest.raises(InvalidArgument, match="not a backup"):
             await manager.restore_in_place("/restore", b"", own, "")
-    assert supervisor.method_calls[-1] == last_request
+    assert [call[0] for call in supervisor.method_calls[-2:]] == ["stop_manager", last_request]
+    problems = [problem.id for problem in HostProblems(tmp_path).all()]
+    assert problems == ([] if was_started else ["admission/waiting"])

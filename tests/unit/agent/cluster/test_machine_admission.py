@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +16,6 @@ from shoal.common.cluster.admitted_machine import (
 )
 from shoal.common.host.boots import SANDBOX_BOOT_FILE
 from shoal.common.host.config import HostConfig
-from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
 
 LAN, PUBLIC, OTHER = "192.0.2.1", "198.51.100.1", "192.0.2.2"
@@ -116,7 +116,8 @@ async def test_manager_waits_for_as_long_as_the_others_are_undecided(admission):
     began = loop.time()
     for number, is_admitted in enumerate((False, False, False, True), start=1):
         loop.call_later(number * pause, admission.answered, is_admitted)
-    await admission.wait()
+    await admission.wait(on_wait := Mock())
+    on_wait.assert_called_once()
     assert loop.time() - began == pytest.approx(4 * pause)
 
 
@@ -134,7 +135,7 @@ async def test_manager_waits_for_as_long_as_the_others_are_undecided(admission):
 async def test_unanswered_manager_starts_early_only_to_complete_a_quorum(admission, seconds):
     loop = asyncio.get_running_loop()
     began = loop.time()
-    await admission.wait()
+    await admission.wait(Mock())
     assert loop.time() - began == pytest.approx(seconds)
 
 
@@ -143,14 +144,4 @@ async def test_refused_copy_stays_off_while_no_manager_answers(admission, boot):
     record_refusal(boot())
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(3 * SILENCE_SECONDS):
-            await admission.wait()
-
-
-@pytest.mark.looptime
-async def test_wait_is_a_problem_of_the_host_while_it_lasts(admission, tmp_path):
-    loop, problems, seen = asyncio.get_running_loop(), HostProblems(tmp_path), []
-    loop.call_later(1, lambda: seen.extend(problems.all()))
-    loop.call_later(2, admission.answered, True)
-    await admission.wait()
-    assert [problem.id for problem in seen] == ["admission/waiting"]
-    assert not problems.all()
+            await admission.wait(Mock())
