@@ -10,6 +10,7 @@ from manager.git.credentials import expected_fingerprints, fingerprint, new_depl
 from shoal.cli.client.endpoint import find_endpoint
 from shoal.cli.client.ssh import SSH_FAILED, SshLogin, for_any_shell
 from shoal.cli.git_job.server import scan_host_keys
+from shoal.model.git.addresses import Server
 from shoal.model.git.jobs import Remote
 from tests.integration.client.ssh_server import needs_sshd, ssh_server, write_program
 from tests.loopback import free_port
@@ -88,8 +89,9 @@ async def test_failed_login_has_the_status_of_ssh_and_only_its_reason(url, login
     assert (await reason(url)).endswith("Host key verification failed.")
 
 
-def test_ssh_keygen_reads_a_deploy_key_and_prints_the_same_fingerprint(tmp_path):
-    private, public = new_deploy_key("shop")
+@pytest.mark.parametrize("host", ["git.example.com", "ssh.dev.azure.com"])
+def test_ssh_keygen_reads_a_deploy_key_and_prints_the_same_fingerprint(tmp_path, host):
+    private, public = new_deploy_key("shop", Server("ssh", host, 22))
     (key := tmp_path / "key").touch(0o600)
     key.write_text(private)
     assert output_of("ssh-keygen", "-yf", key).split()[:2] == public.split()[:2]
