@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.apps.records.versions import running_rollout
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.view import View
-from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.scale import is_same_spec, with_chosen_scale, with_scale_of
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.canary.records import Canary
@@ -70,7 +70,7 @@ def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Cha
         return
     version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
     if version is not None and (spec := version.services.get(name)) is not None:
-        services = {**version.services, name: with_scale_of(spec, scaled.spec)}
+        services = {**version.services, name: with_chosen_scale(spec, scaled.spec)}
         yield Update(replace(version, services=services))
     if (step := rollout.services.get(name)) is not None:
         planned = OVERRIDDEN if step.is_overridden else step.spec_version + writes

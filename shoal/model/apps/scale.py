@@ -13,7 +13,7 @@ from shoal.model.autoscaling.manual import (
     with_open_replicas,
     with_replicas,
 )
-from shoal.model.autoscaling.settings import MANUAL_LABEL
+from shoal.model.autoscaling.settings import MANUAL_LABEL, scale_settings
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
@@ -34,6 +34,13 @@ def with_scale_of(spec: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
     if spec.mode == other.mode and MANUAL_LABEL not in spec.labels:
         return spec
     return with_autoscaling_resumed(with_replicas(spec, replicas_of(other)))
+
+
+def with_chosen_scale(planned: ServiceSpec, scaled: ServiceSpec) -> ServiceSpec:
+    """Apply a user's `scale` to a planned spec. It pauses newly added autoscaling too."""
+    if mode_of(scaled) is Mode.REPLICATED and not scale_settings(scaled):
+        scaled = replace(scaled, labels={**scaled.labels, MANUAL_LABEL: "true"})
+    return with_scale_of(planned, scaled)
 
 
 def is_same_spec(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
