@@ -66,6 +66,8 @@ def an_update_changes_only_followed_images(seen: Witness, write: Write) -> Broke
         if service in command.spares and write.brought & command.names:
             yield "it was stopped, has a hotfix, or was not named"
     if [command.name for command in seen.open] == ["update"] and seen.rest.is_well:
+        if before and after and service == "web" and after.domain == seen.open[0].domain:
+            before = before._replace(domain=after.domain)
         is_same = before and after and before._replace(image=after.image) == after
         if not (is_same or seen.rest.failed_settings or seen.is_failing(write)):
             yield "more than its image has changed"

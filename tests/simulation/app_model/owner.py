@@ -138,7 +138,7 @@ class Owner:
             image_of(one.spec).partition(":")[0]: image for one in services.values()
         }
         images = {key: cluster.described(one.spec).image for key, one in services.items()}
-        self.command.names = {image}
+        self.command.names, self.command.domain = {image}, self.stored["domain"]
         self.command.spares = {
             key
             for key, one in services.items()

@@ -31,6 +31,7 @@ class Command:
         asks: by service, the fields of `Spec` that it sets; None removes the service.
         names: the images and values that the user has named with it.
         spares: the services that must not get the image of this update.
+        domain: the app's added domain, which an update applies as every deploy does.
         exit: its exit status; None if the client left, or still waits.
     """
 
@@ -39,6 +40,7 @@ class Command:
     asks: dict[str, dict | None] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
     spares: set[str] = field(default_factory=set)
+    domain: str = ""
     is_refused: bool = False
     output: list[dict] = field(default_factory=list)
     exit: int | None = None
