@@ -96,7 +96,7 @@ class LocalManager:
         self._config = config
         self._control = control
         self._saved_managers: list[str] = []
-        self._is_held = False
+        self._is_off = False
         self._undoing_restore = asyncio.Lock()
 
     @property
@@ -144,7 +144,7 @@ class LocalManager:
         except ClusterError:
             async with self._undoing_restore:
                 await self._host.stop_manager()
-                await (self._host.hold_etcd() if self._is_held else self._host.start_manager())
+                await (self._host.hold_etcd() if self._is_off else self._host.start_manager())
             raise
 
     async def send_backup(self, target: str, snapshot: bytes, own: HostState) -> bytes:
@@ -212,11 +212,11 @@ class LocalManager:
 
     def hold(self) -> None:
         """Note that the manager is off until this machine is admitted, and report that."""
-        self._is_held = True
+        self._is_off = True
         HostProblems(self._config.run).report(_HELD)
 
-    def _end_hold(self) -> None:
-        self._is_held = False
+    def _end_hold(self, *, is_off: bool = False) -> None:
+        self._is_off = is_off
         HostProblems(self._config.run).end(_HELD.id)
 
     def set_managers(self, known: Sequence[str]) -> None:
@@ -251,14 +251,14 @@ class LocalManager:
 
         That data may be the newest copy, if the cluster was restored from an older backup.
         """
-        self._end_hold()
+        self._end_hold(is_off=True)
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=False)
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
 
     async def stop(self) -> None:
         """Stop manager and etcd permanently, and delete all their data."""
-        self._end_hold()
+        self._end_hold(is_off=True)
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=True)
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())

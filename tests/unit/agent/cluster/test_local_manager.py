@@ -132,12 +132,13 @@ def test_unchanged_manager_list_is_not_saved_again(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize(
-    ("was_started", "last_request"), [(True, "start_manager"), (False, "hold_etcd")]
+    ("answer", "last_request"),
+    [("admitted", "start_manager"), ("refused", "hold_etcd"), (None, "hold_etcd")],
 )
-async def test_rejected_restore_leaves_the_manager_as_it_was(
-    tmp_path, was_started, last_request
-):
+async def test_rejected_restore_starts_only_an_admitted_manager(tmp_path, answer, last_request):
     async def reject(_):
+        if answer:
+            await (manager.start([]) if answer == "admitted" else manager.stop_removed())
         raise InvalidArgument("not a backup")
 
     router, supervisor = Router(), AsyncMock(SupervisorClient)
@@ -146,12 +147,10 @@ async def test_rejected_restore_leaves_the_manager_as_it_was(
     stamp = Stamp(incarnation=1, epoch=1, revision=1)
     own = HostState(stamp=stamp, assignments=Assignments(), statuses={})
     manager.hold()
-    if was_started:
-        await manager.start([])
     async with EngineServer(router) as server:
         await server.serve_unix(tmp_path / "founding.sock")
         with pytest.raises(InvalidArgument, match="not a backup"):
             await manager.restore_in_place("/restore", b"", own, "")
     assert [call[0] for call in supervisor.method_calls[-2:]] == ["stop_manager", last_request]
     problems = [problem.id for problem in HostProblems(tmp_path).all()]
-    assert problems == ([] if was_started else ["admission/waiting"])
+    assert problems == ([] if answer else ["admission/waiting"])
