@@ -54,7 +54,7 @@ def still_updating(view: View, before: Service, scaled: Service) -> Service:
         scaled,
         update=progress,
         update_status=before.update_status,
-        previous_spec=previous and with_scale_of(previous, scaled.spec),
+        previous_spec=previous and with_chosen_scale(previous, scaled.spec),
         previous_spec_version=before.previous_spec_version,
     )
 

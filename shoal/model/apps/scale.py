@@ -36,11 +36,11 @@ def with_scale_of(spec: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
     return with_autoscaling_resumed(with_replicas(spec, replicas_of(other)))
 
 
-def with_chosen_scale(planned: ServiceSpec, scaled: ServiceSpec) -> ServiceSpec:
-    """Apply a user's `scale` to a planned spec. It pauses newly added autoscaling too."""
+def with_chosen_scale(spec: ServiceSpec, scaled: ServiceSpec) -> ServiceSpec:
+    """Apply a user's `scale` to a planned or previous spec, and pause its autoscaling."""
     if mode_of(scaled) is Mode.REPLICATED and not scale_settings(scaled):
         scaled = replace(scaled, labels={**scaled.labels, MANUAL_LABEL: "true"})
-    return with_scale_of(planned, scaled)
+    return with_scale_of(spec, scaled)
 
 
 def is_same_spec(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
