@@ -2,8 +2,8 @@
 
 A new boot with the holder's name and addresses is a reboot. Any other may be a disk on new
 hardware, a new address, or a copy, and only time tells: it waits until the holder is heard
-again, or the node is down. A holder that only seemed dead takes its node back, because a boot
-that returns proves that two machines are alive.
+again, or the node is down. A holder that only seemed dead takes its node back. Only its next
+heartbeat proves that two machines are alive: a stalled manager may read a dead boot's request.
 """
 
 from datetime import datetime, timedelta
@@ -56,7 +56,8 @@ def judge(
         known = machine if machine.addresses else record.machine
         return Verdict.ADMIT, with_holder_heard(replace(record, machine=known), now)
     if _takes_back(record, machine, now):
-        copy = Claim(machine=record.machine, since=now, is_copy=True)
+        is_new_boot = record.former is not None and machine.boot_id != record.former.boot_id
+        copy = Claim(machine=record.machine, since=now, is_copy=is_new_boot)
         back = replace(record, machine=machine, former=None, taken_at=None, was_copy=False)
         return Verdict.ADMIT, _with_claim(_without(back, machine), copy)
     claim = next((c for c in record.claims if c.machine.boot_id == machine.boot_id), None)

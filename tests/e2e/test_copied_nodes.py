@@ -139,6 +139,22 @@ def test_copy_stays_out_over_restarts_and_a_moved_disk_works(flags: tuple[str, .
 
 @pytest.mark.release
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
+def test_stopped_original_takes_its_node_back(flags: tuple[str, ...]) -> None:
+    with running_db(1, 2, "w1", *flags) as cluster:
+        copy_disk(cluster, "w1", "w2")
+        cluster.sandbox("start", "w1")
+        await_db(cluster, "w1")
+        cluster.sandbox("stop", "w1")
+        cluster.sandbox("start", "w2")
+        await_db(cluster, "w2")
+        cluster.sandbox("start", "w1")
+        await_refusal(cluster, "w2")
+        eventually(lambda: cluster.node_state("m1", "w1"), "Ready".__eq__)
+        await_db(cluster, "w1")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
 def test_copy_of_a_manager_never_starts_its_store(flags: tuple[str, ...]) -> None:
     with running_db(3, 1, "m2", *flags) as cluster:
         before = manager_status(cluster, "m2")

@@ -148,9 +148,22 @@ def test_original_takes_its_node_back_only_for_a_while(returning, after, is_know
 def test_twin_with_the_same_name_and_address_is_found_when_the_original_returns() -> None:
     contest, twin = Contest(), replace(ORIGINAL, boot_id="twin")
     assert contest.ask(twin) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+    assert contest.ask(twin) is Verdict.WAIT
+    contest.heartbeat()
     assert contest.ask(twin) is Verdict.REFUSE
     assert contest.ask(rebooted(ORIGINAL), after=60) is Verdict.ADMIT
     assert contest.ask(twin) is Verdict.REFUSE
+
+
+@pytest.mark.parametrize("address", ["192.0.2.1", "192.0.2.9"])
+def test_late_request_of_a_dead_boot_does_not_make_its_successor_a_copy(address) -> None:
+    contest, successor = Contest(), replace(rebooted(ORIGINAL), addresses=(address,))
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(successor) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+    assert contest.ask(successor) is Verdict.WAIT
+    contest.lose_session()
+    assert contest.ask(successor, after=5) is Verdict.ADMIT
+    assert not contest.reasons
 
 
 def test_record_from_before_a_restore_holds_nobody_back() -> None:
