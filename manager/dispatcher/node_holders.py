@@ -2,8 +2,8 @@
 
 A new boot with the holder's name and addresses is a reboot. Any other may be a disk on new
 hardware, a new address, or a copy, and only time tells: it waits until the holder is heard
-again, or the node is down. A holder that only seemed dead takes its node back. Only its next
-heartbeat proves that two machines are alive: a stalled manager may read a dead boot's request.
+again, or the node is down. A holder that only seemed dead takes its node back. That alone
+does not make the other machine a copy: a stalled manager may read a dead boot's request.
 """
 
 from datetime import datetime, timedelta
@@ -53,13 +53,11 @@ def judge(
         identity, incarnation = NodeHolder.id_for(node.id), incarnation_of(view)
         return Verdict.ADMIT, NodeHolder(id=identity, machine=machine, incarnation=incarnation)
     if machine.boot_id == record.machine.boot_id:
-        known = machine if machine.addresses else record.machine
-        return Verdict.ADMIT, with_holder_heard(replace(record, machine=known), now)
+        record = replace(record, machine=machine if machine.addresses else record.machine)
+        is_unproven = any(not c.is_copy and _gave_way(record, c.machine) for c in record.claims)
+        return Verdict.ADMIT, record if is_unproven else with_holder_heard(record, now)
     if _takes_back(record, machine, now):
-        is_new_boot = record.former is not None and machine.boot_id != record.former.boot_id
-        copy = Claim(machine=record.machine, since=now, is_copy=is_new_boot)
-        back = replace(record, machine=machine, former=None, taken_at=None, was_copy=False)
-        return Verdict.ADMIT, _with_claim(_without(back, machine), copy)
+        return Verdict.ADMIT, _taken_back(record, machine, now)
     claim = next((c for c in record.claims if c.machine.boot_id == machine.boot_id), None)
     if claim is None and machine.is_at(record.machine):
         return Verdict.ADMIT, _taken_by(record, machine, now)
@@ -91,6 +89,19 @@ def _takes_back(record: NodeHolder, machine: Machine, now: datetime) -> bool:
     return now - record.taken_at < (RETURN_WITHIN if record.was_copy else BOOTED_TOGETHER)
 
 
+def _taken_back(record: NodeHolder, machine: Machine, now: datetime) -> NodeHolder:
+    is_new_boot = record.former is not None and machine.boot_id != record.former.boot_id
+    other = Claim(machine=record.machine, since=now, is_copy=is_new_boot or record.was_copy)
+    back = replace(record, machine=machine, former=None, taken_at=None, was_copy=False)
+    return replace(_with_claim(_without(back, machine), other), former=other.machine)
+
+
+def _gave_way(record: NodeHolder, machine: Machine) -> bool:
+    """Whether the holder has taken the node back from this boot."""
+    former = record.former
+    return record.taken_at is None and former is not None and former.boot_id == machine.boot_id
+
+
 def _is_holder_gone(view: View, node: Node, claim: Claim, now: datetime) -> bool:
     if node.is_connected:
         return False
@@ -120,7 +131,7 @@ def _taken_by(record: NodeHolder, machine: Machine, now: datetime) -> NodeHolder
     is_other = record.former is not None and not machine.is_at(record.former)
     if machine.is_at(record.machine) and is_other and may_return:
         return replace(record, machine=machine, claims=copies)  # the former keeps its right
-    was_copy = _was_copy(record, machine)
+    was_copy = _was_copy(record, machine) or _gave_way(record, machine)
     taken = replace(record, former=record.machine, taken_at=now, was_copy=was_copy)
     return _without(replace(taken, machine=machine, claims=copies), machine)
 

@@ -51,8 +51,9 @@ class NodeHolder(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         incarnation: of the cluster. After a restore, the record says nothing.
-        former: the last other holder, which may only have seemed dead at `taken_at`.
-        was_copy: the present holder had been refused as a copy before.
+        former: the last other holder, which may only have seemed dead at `taken_at`. Without
+            that time, the present holder has taken the node back from it.
+        was_copy: the present holder had been refused as a copy before, or had to give way.
     """
 
     table = "node-holders"

@@ -160,10 +160,26 @@ def test_late_request_of_a_dead_boot_does_not_make_its_successor_a_copy(address)
     contest, successor = Contest(), replace(rebooted(ORIGINAL), addresses=(address,))
     contest.lose_session(state=NodeState.DOWN)
     assert contest.ask(successor) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+    assert contest.ask(ORIGINAL, after=2) is Verdict.ADMIT  # read by another stalled manager
     assert contest.ask(successor) is Verdict.WAIT
     contest.lose_session()
     assert contest.ask(successor, after=5) is Verdict.ADMIT
     assert not contest.reasons
+
+
+def test_known_copy_is_refused_as_soon_as_the_original_returns() -> None:
+    contest = Contest().with_known_copy()
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+    assert contest.ask(CLONE) is Verdict.REFUSE
+
+
+def test_machines_that_cut_off_each_others_heartbeats_do_not_alternate_forever() -> None:
+    contest = Contest()
+    for verdict in (Verdict.WAIT, Verdict.REFUSE):
+        contest.lose_session(state=NodeState.DOWN)
+        assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+        assert contest.ask(CLONE) is verdict
 
 
 def test_record_from_before_a_restore_holds_nobody_back() -> None:
