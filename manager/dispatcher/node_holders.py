@@ -97,9 +97,11 @@ def _taken_back(record: NodeHolder, machine: Machine, now: datetime) -> NodeHold
 
 
 def _gave_way(record: NodeHolder, machine: Machine) -> bool:
-    """Whether the holder has taken the node back from this boot."""
-    former = record.former
-    return record.taken_at is None and former is not None and former.boot_id == machine.boot_id
+    """Whether the holder has taken the node back from this machine."""
+    if (former := record.former) is None or record.taken_at is not None:
+        return False
+    is_rebooted = machine.is_at(former) and not machine.is_at(record.machine)
+    return is_rebooted or machine.boot_id == former.boot_id
 
 
 def _is_holder_gone(view: View, node: Node, claim: Claim, now: datetime) -> bool:

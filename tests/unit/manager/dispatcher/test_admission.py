@@ -182,6 +182,14 @@ def test_machines_that_cut_off_each_others_heartbeats_do_not_alternate_forever()
         assert contest.ask(CLONE) is verdict
 
 
+def test_copy_that_gave_way_gains_nothing_by_a_reboot() -> None:
+    contest = Contest()
+    for copy, original in ((CLONE, ORIGINAL), (rebooted(CLONE), rebooted(ORIGINAL))):
+        contest.lose_session(state=NodeState.DOWN)
+        assert contest.ask(copy) is contest.ask(original, after=60) is Verdict.ADMIT
+    assert contest.ask(rebooted(CLONE)) is Verdict.REFUSE
+
+
 def test_record_from_before_a_restore_holds_nobody_back() -> None:
     contest = Contest().with_known_copy()
     cluster = contest.view.cluster()
