@@ -228,7 +228,10 @@ def test_waiting_manager_stays_off_after_it_rejects_a_restore() -> None:
         body = gzip.compress(b"no backup")
         answer = subprocess.run(curl, input=body, capture_output=True, check=True).stdout
         assert "etcd" in started_programs(cluster, "w1"), answer
-        assert {name for name, pid in cluster.pids("w1").items() if pid} == {"host", "agent"}
+        eventually(  # the supervisor writes the file after its reply
+            lambda: {name for name, pid in cluster.pids("w1").items() if pid},
+            {"host", "agent"}.__eq__,
+        )
         assert json.loads(roles.read_text())["etcd"] == etcd
         cluster.sandbox("start", "m1")
         await_write(cluster)
