@@ -84,7 +84,7 @@ def _takes_back(record: NodeHolder, machine: Machine, now: datetime) -> bool:
         return False
     if machine.boot_id == former.boot_id:
         return now - record.taken_at < RETURN_WITHIN
-    if not machine.is_at(former) or machine.is_at(record.machine):
+    if not _is_at_former(record, machine):
         return False
     return now - record.taken_at < (RETURN_WITHIN if record.was_copy else BOOTED_TOGETHER)
 
@@ -100,8 +100,13 @@ def _gave_way(record: NodeHolder, machine: Machine) -> bool:
     """Whether the holder has taken the node back from this machine."""
     if (former := record.former) is None or record.taken_at is not None:
         return False
-    is_rebooted = machine.is_at(former) and not machine.is_at(record.machine)
-    return is_rebooted or machine.boot_id == former.boot_id
+    return machine.boot_id == former.boot_id or _is_at_former(record, machine)
+
+
+def _is_at_former(record: NodeHolder, machine: Machine) -> bool:
+    """Whether a boot is of the former holder, by a name and addresses that only that has."""
+    former = record.former
+    return former is not None and machine.is_at(former) and not machine.is_at(record.machine)
 
 
 def _is_holder_gone(view: View, node: Node, claim: Claim, now: datetime) -> bool:
