@@ -109,6 +109,17 @@ def test_children_exit_with_killed_supervisor_and_restart_with_it(tmp_path: Path
             assert roles(again) == {"manager": True, "etcd": None}
 
 
+def test_held_etcd_starts_again_with_the_manager(tmp_path: Path) -> None:
+    with host(tmp_path) as running:
+        etcd = running.ask("agent", {"start_etcd": etcd_command(21385)})["pids"][2]
+        desired = roles(running)
+        assert running.ask("agent", {"hold_etcd": True})["pids"][2] is None
+        assert gone(etcd, 0)
+        assert roles(running) == desired
+        assert running.ask("agent", {"start_manager": True})["argv"] == etcd_command(21385)
+        assert not gone(running.wait_pid("etcd", etcd), 0)
+
+
 def test_killed_etcd_is_restarted_once(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         etcd = running.ask("agent", {"start_etcd": etcd_command(21385)})["pids"][2]

@@ -56,10 +56,9 @@ async def _do(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any
                 reply = await control.start_etcd(argv, order.get("env"), order.get("once", ()))
             case {"stop_etcd": purge}:
                 reply = await control.stop_etcd(purge_state=purge)
-            case {"start_manager": _}:
-                reply = await control.start_manager()
-            case {"stop_manager": _}:
-                reply = await control.stop_manager()
+            case {"hold_etcd": _} | {"start_manager": _} | {"stop_manager": _}:
+                (request,) = order
+                reply = await getattr(control, request)()
             case {"keep": name}:
                 reader, writer = os.pipe()
                 os.write(writer, str(name).encode())

@@ -3,13 +3,16 @@
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+import pytest
 from structlog.testing import capture_logs
 
 from manager.agents import connections
 from manager.membership import manager_addresses
-from manager.membership.manager_addresses import ManagerAddresses
+from manager.membership.manager_addresses import ManagerAddresses, connects_a_manager
+from shoal.model.changes import Event
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.objects import ManagerInfo
 from tests.builders import make_node, tables
 
 
@@ -33,6 +36,23 @@ async def test_a_refusal_is_logged_with_its_reason(monkeypatch):
     assert [(line["log_level"], line["reason"]) for line in logs] == [
         ("warning", "node m2 is no longer a manager")
     ]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "wakes"),
+    [
+        ({"session": False}, {}, True),
+        ({}, {"addr": "192.0.2.9"}, True),
+        ({"manager": None}, {}, True),
+        ({}, {"labels": {"zone": "a"}}, False),
+        ({}, {"session": False}, False),
+        ({"manager": None, "session": False}, {"manager": None}, False),
+    ],
+)
+def test_own_records_are_checked_when_a_manager_connects(before, after, wakes):
+    manager = {"manager": ManagerInfo(addr="192.0.2.1:2377")}
+    event = Event(before=make_node(**manager | before), after=make_node(**manager | after))
+    assert connects_a_manager(event, tables()) is wakes
 
 
 async def test_tls_context_is_built_once_for_each_identity(monkeypatch):
