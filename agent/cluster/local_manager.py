@@ -213,7 +213,7 @@ class LocalManager:
     def hold(self) -> None:
         """Note that the manager is off until this machine is admitted, and report that.
 
-        Not in a thread: there, the report could come after its end, and would then stay.
+        Not in a thread: there, the report could come after `_end_hold`, and would then stay.
         """
         self._is_off = True
         HostProblems(self._config.run).report(_HELD)

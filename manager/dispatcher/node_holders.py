@@ -54,7 +54,7 @@ def judge(
         return Verdict.ADMIT, NodeHolder(id=identity, machine=machine, incarnation=incarnation)
     if machine.boot_id == record.machine.boot_id:
         record = replace(record, machine=machine if machine.addresses else record.machine)
-        is_unproven = any(not c.is_copy and _gave_way(record, c.machine) for c in record.claims)
+        is_unproven = _is_return_unproven(record)
         return Verdict.ADMIT, record if is_unproven else with_holder_heard(record, now)
     if _takes_back(record, machine, now):
         return Verdict.ADMIT, _taken_back(record, machine, now)
@@ -94,6 +94,13 @@ def _taken_back(record: NodeHolder, machine: Machine, now: datetime) -> NodeHold
     other = Claim(machine=record.machine, since=now, is_copy=is_new_boot or record.was_copy)
     back = replace(record, machine=machine, former=None, taken_at=None, was_copy=False)
     return replace(_with_claim(_without(back, machine), other), former=other.machine)
+
+
+def _is_return_unproven(record: NodeHolder) -> bool:
+    """Whether the holder has taken the node back, and has sent no heartbeat since."""
+    if (former := record.former) is None or record.taken_at is not None:
+        return False
+    return any(c.machine.boot_id == former.boot_id and not c.is_copy for c in record.claims)
 
 
 def _gave_way(record: NodeHolder, machine: Machine) -> bool:

@@ -190,6 +190,17 @@ def test_copy_that_gave_way_gains_nothing_by_a_reboot() -> None:
     assert contest.ask(rebooted(CLONE)) is Verdict.REFUSE
 
 
+def test_holders_request_proves_a_later_boot_of_the_copy_that_gave_way() -> None:
+    contest = Contest()
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=60) is Verdict.ADMIT
+    contest.heartbeat()
+    assert contest.ask(rebooted(CLONE), after=3600) is Verdict.WAIT
+    assert contest.ask(ORIGINAL, after=2) is Verdict.ADMIT
+    contest.lose_session()
+    assert contest.ask(rebooted(CLONE), after=6) is Verdict.REFUSE
+
+
 def test_record_from_before_a_restore_holds_nobody_back() -> None:
     contest = Contest().with_known_copy()
     cluster = contest.view.cluster()

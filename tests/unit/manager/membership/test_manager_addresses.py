@@ -49,7 +49,7 @@ async def test_a_refusal_is_logged_with_its_reason(monkeypatch):
         ({"manager": None, "session": False}, {"manager": None}, False),
     ],
 )
-def test_own_records_are_checked_when_a_manager_connects(before, after, wakes):
+def test_only_a_managers_new_session_or_address_counts_as_connecting(before, after, wakes):
     manager = {"manager": ManagerInfo(addr="192.0.2.1:2377")}
     event = Event(before=make_node(**manager | before), after=make_node(**manager | after))
     assert connects_a_manager(event, tables()) is wakes
