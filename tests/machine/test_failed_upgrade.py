@@ -162,4 +162,5 @@ def test_reinstallation_repairs_damaged_modules(host, package) -> None:
         truncate -s 100 {modules}/__pycache__/main_loop.*.pyc; ! systemctl restart shoal""")
     assert "Shoal cannot start: SyntaxError" in host.run("! timeout 60 docker ps")
     host.run(f"dpkg -i {package.name}")
+    host.until("docker swarm unlock <key")  # `systemctl restart` has locked the manager
     check_runs(host, __version__)
