@@ -96,16 +96,21 @@ def _taken_back(record: NodeHolder, machine: Machine, now: datetime) -> NodeHold
     return replace(_with_claim(_without(back, machine), other), former=other.machine)
 
 
+def _taken_back_from(record: NodeHolder) -> Machine | None:
+    """Return the machine that gave way, if the holder has taken the node back."""
+    return record.former if record.taken_at is None else None
+
+
 def _is_return_unproven(record: NodeHolder) -> bool:
     """Whether the holder has taken the node back, and has sent no heartbeat since."""
-    if (former := record.former) is None or record.taken_at is not None:
+    if (former := _taken_back_from(record)) is None:
         return False
     return any(c.machine.boot_id == former.boot_id and not c.is_copy for c in record.claims)
 
 
 def _gave_way(record: NodeHolder, machine: Machine) -> bool:
     """Whether the holder has taken the node back from this machine."""
-    if (former := record.former) is None or record.taken_at is not None:
+    if (former := _taken_back_from(record)) is None:
         return False
     return machine.boot_id == former.boot_id or _is_at_former(record, machine)
 
