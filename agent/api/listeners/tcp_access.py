@@ -8,6 +8,7 @@ connection on. Started by `agent.__main__`.
 import asyncio
 import socket
 import ssl
+from contextlib import closing
 from pathlib import Path
 from typing import Self
 
@@ -111,8 +112,9 @@ class TcpAccess(TaskOwner):
                 await asyncio.sleep(_RETRY_SECONDS)
                 continue
             _log.info("API listens on TCP", address=host.address, port=host.port)
-            async with server:
-                await server.serve_forever()
+            # From Python 3.12, `serve_forever` ends only when each client has read its output.
+            with closing(server):
+                await asyncio.Event().wait()
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._start_task(self._serve(reader, writer), "client on TCP")
