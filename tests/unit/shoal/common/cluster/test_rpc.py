@@ -387,6 +387,7 @@ async def test_exceeded_deadline_raises_unavailable_and_cancels_handler(lab: Lab
 
 async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
     reads = 0
+    clients = []
 
     async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         nonlocal reads
@@ -396,6 +397,7 @@ async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
                 sink.write(data)
 
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        clients.append(writer)
         answers, requests = await asyncio.open_connection(*lab.address.split(":"))
         await run_all([copy(reader, requests), copy(answers, writer)])
 
@@ -412,4 +414,6 @@ async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
                 return reads - before
 
             counts = [await exchange() for _ in range(5)]
+        for client in clients:  # gRPC keeps the connection, and Python 3.12 waits for its end
+            client.close()
     assert counts[2:] == [2, 2, 2]
