@@ -1,5 +1,6 @@
 """Changes the version of a sandbox's hosts, and reads what their daemons have logged."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster
@@ -18,12 +19,24 @@ def take(cluster: Cluster, host: str, version: Version, manager: str = "m2") -> 
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 
 
+def _log(cluster: Cluster, host: str) -> list[str]:
+    file = cluster.run_directory(host).with_name("state") / "host.log"
+    return file.read_text().splitlines()
+
+
 def logged(cluster: Cluster, text: str) -> list[str]:
     """Return the log lines of all hosts' daemons that contain this text."""
-    logs = (
-        cluster.run_directory(host).with_name("state") / "host.log" for host in cluster.hosts
-    )
-    return [line for log in logs for line in log.read_text().splitlines() if text in line]
+    return [line for host in cluster.hosts for line in _log(cluster, host) if text in line]
+
+
+def _with_earlier_lines(cluster: Cluster, lines: list[str]) -> Iterator[str]:
+    """The cause of a daemon's exit, such as a traceback, precedes the supervisor's line."""
+    for host in cluster.hosts:
+        log = _log(cluster, host)
+        ends = [index for index, line in enumerate(log) if line in lines]
+        for index, line in enumerate(log):
+            if any(0 <= end - index < 80 for end in ends):
+                yield f"{host}: {line}"
 
 
 def _is_late_request_to_a_release(line: str) -> bool:
@@ -37,4 +50,4 @@ def check_no_daemon_failed(cluster: Cluster) -> None:
     # gRPC may also log a session that is cancelled when its manager stops
     unexpected = [line for line in failures if "CancelledError" not in line]
     unexpected = [line for line in unexpected if not _is_late_request_to_a_release(line)]
-    assert not unexpected, "\n".join(unexpected)
+    assert not unexpected, "\n".join(_with_earlier_lines(cluster, unexpected))
