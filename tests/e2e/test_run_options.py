@@ -100,7 +100,7 @@ def test_unsupported_blkio_weight_is_discarded_with_a_warning(host: Cluster) -> 
 
 def test_oom_kill_is_reported_while_the_container_keeps_running(host: Cluster) -> None:
     eats = "sh -c 'x=a; while true; do x=$x$x; done'; sleep 99"
-    host.docker("m1", "run", "-d", "--name", "hungry", "-m", "12m", "busybox", "sh", "-c", eats)
+    host.docker("m1", "run", "-d", "--name", "hungry", "-m", "32m", "busybox", "sh", "-c", eats)
     look = ("inspect", "-f", "{{.State.Status}} {{.State.OOMKilled}}", "hungry")
     eventually(lambda: host.docker("m1", *look), lambda said: said == "running true")
     span = ("--since", "1m", "--until", str(SystemClock().now().timestamp()))
