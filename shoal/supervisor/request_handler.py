@@ -146,7 +146,8 @@ class RequestHandler:
     def _notify_systemd(self, request: Ready | NeedTime) -> None:
         if isinstance(request, Ready):
             self._processes.agent.is_ready = True
-            self._systemd.notify_ready()
+            if not self._shutting_down:
+                self._systemd.notify_ready()
             return
         self._systemd.extend_timeout(request.seconds + _CHILDREN_SECONDS)
         self._processes.agent.postpone_kill(request.seconds + STOP_SECONDS)
@@ -167,7 +168,7 @@ class RequestHandler:
     def _refuse(
         self, channel: ControlChannel, call: NumberedRequest, descriptors: list[int]
     ) -> str:
-        if self._shutting_down:
+        if self._shutting_down and isinstance(call.request, _ProcessChange | NeedTime):
             return "the host process is shutting down"
         if isinstance(call.request, NeedTime) and not self._is_machine_stopping:
             return "the host process is not shutting down"

@@ -19,6 +19,7 @@ from tests.integration.supervisor.running import (
     gone,
     host,
 )
+from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 PROGRAMS = "tests.integration.supervisor.programs"
@@ -191,6 +192,23 @@ def test_terminated_supervisor_stops_its_children_in_order(tmp_path: Path) -> No
         ended = running.events("child exited")
         assert [line["child"] for line in ended] == ["manager", "agent", "etcd"]
         assert not (Path(running.config.run) / "pids.json").exists()
+
+
+def test_stopping_supervisor_answers_its_children_but_starts_none(tmp_path: Path) -> None:
+    with host(tmp_path) as running:
+        pids = running.ask("agent", {"start_manager": True})["pids"]
+        running.ask("manager", {"ignore": signal.SIGTERM})
+        running.process.terminate()
+        eventually(lambda: running.events("supervisor stopping"))
+        assert running.ask("manager", {"status": True}) == {"pids": pids, "argv": []}
+        assert running.ask("agent", {"keep": "late"}) == {}
+        assert running.ask("agent", {"take": True}) == {"late": "late"}
+        assert running.ask("agent", {"drop": "late"}) == {}
+        assert running.ask("agent", {"ready": True}) == {}
+        for order in ({"start_manager": True}, {"start_etcd": ["true"]}, {"stop_etcd": True}):
+            assert running.ask("agent", order) == {"error": "the host process is shutting down"}
+        os.kill(running.wait_pid("manager"), signal.SIGKILL)
+        assert running.process.wait(30) == 0
 
 
 @pytest.mark.parametrize(

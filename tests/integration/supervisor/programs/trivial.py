@@ -27,6 +27,8 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
         order = json.loads(await reader.readline())
         if "exit" in order:
             done.set_result(order["exit"])
+        if "ignore" in order:
+            asyncio.get_running_loop().add_signal_handler(order["ignore"], lambda: None)
         do = _need_time if "need_time" in order else _do
         writer.write(json.dumps(await do(control, order)).encode() + b"\n")
         await writer.drain()
