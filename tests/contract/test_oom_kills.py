@@ -27,7 +27,7 @@ async def test_container_that_outlives_an_oom_kill_has_survived_it(
         lambda pids: len(pids) <= 1 and runtime.oom_kills(bundle.id),
         seconds=None,
     )
-    await asyncio.sleep(0.05)  # the exit is dated by a file, whose time lags by a kernel tick
+    await asyncio.sleep(0.05)  # the exit is dated by a file, whose time lags by up to 2 ticks
     await runtime.kill(bundle.id, 9)
     ended = await runtime.wait(bundle.id)
     assert (ended.code, ended.oom_killed, ended.survived_oom) == (137, True, True)
