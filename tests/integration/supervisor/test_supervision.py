@@ -11,7 +11,7 @@ import pytest
 
 from shoal.common.cluster.advertise import Advertised, save_choice
 from shoal.common.host.mesh_file import mesh_device
-from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE
+from shoal.common.host.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_FILE
 from tests.integration.supervisor.running import (
     RunningHost,
     command_line,
@@ -152,6 +152,22 @@ def test_systemd_is_notified_when_the_agent_reports_ready(
             assert systemd.recv(100) == b"READY=1"  # the first notification
 
 
+def test_stopping_supervisor_does_not_tell_systemd_that_it_is_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        with host(tmp_path / "host") as running:
+            running.ask("agent", {"ignore": signal.SIGTERM})
+            running.process.terminate()
+            eventually(lambda: running.events("supervisor stopping"))
+            assert running.ask("agent", {"ready": True}) == {}
+            running.ask("agent", {"exit": 0})
+        systemd.sendto(b"end", systemd.getsockname())
+        assert b"READY=1" not in list(iter(lambda: systemd.recv(100), b"end"))
+
+
 def test_one_time_etcd_flags_are_dropped_on_restart(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         order = {"start_etcd": etcd_command(21386), "once": ["--force-new-cluster"]}
@@ -242,7 +258,7 @@ def test_manager_outlives_the_agent_when_the_machine_shuts_down(tmp_path: Path) 
     with host(tmp_path) as running:
         running.ask("agent", {"start_manager": True})
         running.ask("agent", {"start_etcd": etcd_command(21388)})
-        running.ask("agent", {"need_time": 600})  # the stand-in then survives the signal
+        running.ask("agent", {"ignore": MACHINE_SHUTDOWN_SIGNAL})
         Path(running.config.run, STOP_CONTAINERS_FILE).touch()
         running.process.terminate()
         while running.ask("agent", {"need_time": 600}):
@@ -263,6 +279,7 @@ def test_agent_can_extend_the_systemd_stop_timeout(
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(10)
         with host(tmp_path / "host") as running:
+            running.ask("agent", {"ignore": MACHINE_SHUTDOWN_SIGNAL})
             assert "not shutting down" in running.ask("agent", {"need_time": 600})["error"]
             Path(running.config.run, STOP_CONTAINERS_FILE).touch()
             running.process.terminate()

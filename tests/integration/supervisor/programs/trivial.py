@@ -11,7 +11,6 @@ from typing import Any
 
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_client import SupervisorClient
-from shoal.common.host.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL
 from shoal.model.errors import ClusterError
 
 
@@ -29,8 +28,7 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
             done.set_result(order["exit"])
         if "ignore" in order:
             asyncio.get_running_loop().add_signal_handler(order["ignore"], lambda: None)
-        do = _need_time if "need_time" in order else _do
-        writer.write(json.dumps(await do(control, order)).encode() + b"\n")
+        writer.write(json.dumps(await _do(control, order)).encode() + b"\n")
         await writer.drain()
         writer.close()
 
@@ -39,16 +37,6 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
     server = await asyncio.start_unix_server(answer, path)
     async with server:
         return await done
-
-
-async def _need_time(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any]:
-    """Request more time and ignore the shutdown signal from now on, like an agent."""
-    asyncio.get_running_loop().add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, lambda: None)
-    try:
-        await control.need_time(order["need_time"])
-    except ClusterError as error:
-        return {"error": str(error)}
-    return {}
 
 
 async def _do(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any]:
@@ -73,6 +61,9 @@ async def _do(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any
                 return {name: os.read(fd, 100).decode() for name, fd in taken.items()}
             case {"ready": _}:
                 await control.ready()
+                return {}
+            case {"need_time": seconds}:
+                await control.need_time(seconds)
                 return {}
             case {"drop": name}:
                 await control.drop_descriptor(name)
