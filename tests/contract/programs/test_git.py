@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -225,7 +226,9 @@ async def test_path_must_be_a_directory_of_the_commit(server, path, text, tmp_pa
 async def test_silent_server_is_left_at_the_time_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "POLL_SECONDS", 0.2)
     held = []
-    async with await asyncio.start_server(lambda _, w: held.append(w), "127.0.0.1") as silent:
+    with closing(
+        await asyncio.start_server(lambda _, w: held.append(w), "127.0.0.1")
+    ) as silent:
         remote = Remote(url=f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}/a.git")
         with pytest.raises(JobFailed, match="time limit"):
             await polls.list_branches(remote, tmp_path)

@@ -4,7 +4,7 @@ import asyncio
 import random
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
@@ -62,7 +62,7 @@ class Server:
                 self.lines.append(line.decode().strip())
                 self.came.set()
 
-        async with await asyncio.start_server(take, "127.0.0.1", self.port):
+        with closing(await asyncio.start_server(take, "127.0.0.1", self.port)):
             yield
             for writer in writers:
                 writer.close()
@@ -157,7 +157,7 @@ async def test_unacknowledged_message_fails_and_can_be_resent(server: Server) ->
         writer.close()
 
     connection = Connection(Address("tcp", host="127.0.0.1", port=server.port), {})
-    async with await asyncio.start_server(answer, "127.0.0.1", server.port):
+    with closing(await asyncio.start_server(answer, "127.0.0.1", server.port)):
         with pytest.raises(ConnectionError, match="not acknowledged"):
             await connection.send(Message(b"one", b"ok"))
         await connection.send(Message(b"one", b"ok"))

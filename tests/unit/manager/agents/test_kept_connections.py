@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from unittest.mock import Mock
 
 from manager.agents import agent_http, connections
@@ -39,7 +39,7 @@ class Agent:
 @asynccontextmanager
 async def running(monkeypatch) -> AsyncIterator[tuple[Agent, connections.AgentConnections]]:
     agent = Agent()
-    async with await asyncio.start_server(agent.serve, "127.0.0.1", 0) as server:
+    with closing(await asyncio.start_server(agent.serve, "127.0.0.1", 0)) as server:
         address = server.sockets[0].getsockname()
         monkeypatch.setattr(connections, "client_context", lambda identity: identity)
         monkeypatch.setattr(

@@ -401,7 +401,7 @@ async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
         answers, requests = await asyncio.open_connection(*lab.address.split(":"))
         await run_all([copy(reader, requests), copy(answers, writer)])
 
-    async with await asyncio.start_server(relay, "127.0.0.1") as listening:
+    with closing(await asyncio.start_server(relay, "127.0.0.1")) as listening:
         address = f"127.0.0.1:{listening.sockets[0].getsockname()[1]}"
         async with channel(address, lab.trust.identity("n2", Role.WORKER)) as connection:
             stream = connection.stream_stream("/test.Door/Talk")()
@@ -414,6 +414,6 @@ async def test_small_messages_of_a_stream_cause_no_pings(lab: Lab) -> None:
                 return reads - before
 
             counts = [await exchange() for _ in range(5)]
-        for client in clients:  # gRPC keeps the connection, and Python 3.12 waits for its end
+        for client in clients:  # gRPC keeps the connection
             client.close()
     assert counts[2:] == [2, 2, 2]
