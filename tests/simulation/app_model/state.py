@@ -150,7 +150,14 @@ class State:
             before = self.specs | {service: last.specs[service] for service in later}
             deploy = self.versions.numbered(self.writer[later[0]])
             reached = {s for s in later if deploy and deploy.has({s: self.specs[s]})}
-            behind = self.versions.behind(before) - reached
+            undone = {  # by the automatic rollback of docker's update
+                service
+                for service, code in zip(SERVICES, deploy.code if reached else (), strict=False)
+                if code == deploy.number
+                and self.specs[service].image != deploy.specs[service].image
+                if not last.has({service: self.specs[service]})
+            }
+            behind = (self.versions.behind(before) | undone) - reached
             self._add_version("docker", self.specs, behind, unproven=self._unproven(self.specs))
 
     def settle(self) -> None:
