@@ -122,9 +122,12 @@ class Site:
     def no_request_fails(self) -> Iterator[None]:
         with visiting(self.lan.address, "shop.test", rate=4) as visitor:
             yield
-        # if a host's daemons are stopped for over 15 s, its node is down and its tasks move
-        assert visitor.summary()["failed"] == {}, logged(self.cluster, '"reason": "node down"')
+        assert visitor.summary()["failed"] == {}, self.moved_tasks()
         assert visitor.visits
+
+    def moved_tasks(self) -> list[str]:
+        """If a host's daemons stop for over 15 s, its node is down and its tasks move."""
+        return logged(self.cluster, '"reason": "node down"')
 
 
 @pytest.fixture(params=["plain", "mesh"])
@@ -160,7 +163,7 @@ def upgrade(site: Site, release: Version) -> None:
         for version in (release, TODAY):
             take(site.cluster, holder, version)
         assert site.lan.settled() == holder
-    assert list(lost(before, site.inventory())) == []
+    assert list(lost(before, site.inventory())) == [], site.moved_tasks()
 
 
 def check_push_deploys(site: Site) -> None:
