@@ -86,10 +86,8 @@ class _Cluster:
         try:
             return {
                 "endpoints": len(observers),
-                "started_a_second": round(added * REPLICAS / started, 1),
-                "start_cpu_ms": {
-                    k: round(v * 1e3 / added / REPLICAS, 1) for k, v in busy.items()
-                },
+                "started_a_second": round(added / started, 1),
+                "start_cpu_ms": {k: round(v * 1e3 / added, 1) for k, v in busy.items()},
                 **self._changes(observers, rounds),
                 "memory_mb": self._memory(),
             }
