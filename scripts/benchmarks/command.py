@@ -51,7 +51,7 @@ from scripts.benchmarks.comparison import RUNTIMES, Others
 
 def main() -> int:
     """Run one benchmark and print its result as a JSON object."""
-    parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/bench", description=main.__doc__)
     benchmarks = parser.add_subparsers(dest="what", required=True)
     _add_service_benchmarks(benchmarks.add_parser("remove"), benchmarks.add_parser("update"))
     _add_idle_benchmarks(benchmarks.add_parser("idle"), benchmarks.add_parser("memory"))
