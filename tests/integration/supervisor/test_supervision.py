@@ -5,6 +5,7 @@ import os
 import signal
 import socket
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,16 @@ from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 PROGRAMS = "tests.integration.supervisor.programs"
+
+
+@pytest.fixture
+def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+    """The socket that receives the supervisor's notifications."""
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(str(tmp_path / "notify"))
+        listener.settimeout(10)
+        yield listener
 
 
 def etcd_command(port: int) -> list[str]:
@@ -134,38 +145,30 @@ def test_killed_etcd_is_restarted_once(tmp_path: Path) -> None:
 
 
 def test_systemd_is_notified_when_the_agent_reports_ready(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, systemd: socket.socket
 ) -> None:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(tmp_path / "notify"))
-        systemd.settimeout(5)
-        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        with host(tmp_path / "host") as running:
-            running.ask("agent", {"start_manager": True})
-            etcd = running.ask("agent", {"start_etcd": etcd_command(21387)})["pids"][2]
-            assert not any("NOTIFY_SOCKET" in variable for variable in environment(etcd))
-            refused = running.ask("manager", {"ready": True})["error"]
-            assert refused == (
-                "the manager may not report that the host is ready: only the agent may"
-            )
-            assert running.ask("agent", {"ready": True}) == {}
-            assert systemd.recv(100) == b"READY=1"  # the first notification
+    with host(tmp_path / "host") as running:
+        running.ask("agent", {"start_manager": True})
+        etcd = running.ask("agent", {"start_etcd": etcd_command(21387)})["pids"][2]
+        assert not any("NOTIFY_SOCKET" in variable for variable in environment(etcd))
+        refused = running.ask("manager", {"ready": True})["error"]
+        assert refused == (
+            "the manager may not report that the host is ready: only the agent may"
+        )
+        assert running.ask("agent", {"ready": True}) == {}
+        assert systemd.recv(100) == b"READY=1"  # the first notification
 
 
 def test_stopping_supervisor_does_not_tell_systemd_that_it_is_ready(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, systemd: socket.socket
 ) -> None:
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(tmp_path / "notify"))
-        with host(tmp_path / "host") as running:
-            running.ask("agent", {"ignore": signal.SIGTERM})
-            running.process.terminate()
-            eventually(lambda: running.events("supervisor stopping"))
-            assert running.ask("agent", {"ready": True}) == {}
-            running.ask("agent", {"exit": 0})
-        systemd.sendto(b"end", systemd.getsockname())
-        assert b"READY=1" not in list(iter(lambda: systemd.recv(100), b"end"))
+    with host(tmp_path / "host") as running:
+        running.ask("agent", {"ignore": signal.SIGTERM})
+        running.process.terminate()
+        eventually(lambda: running.events("supervisor stopping"))
+        assert running.ask("agent", {"ready": True}) == {}
+        running.ask("agent", {"exit": 0})
+    assert b"READY=1" not in notifications(systemd)
 
 
 def test_one_time_etcd_flags_are_dropped_on_restart(tmp_path: Path) -> None:
@@ -230,27 +233,28 @@ def test_stopping_supervisor_answers_its_children_but_starts_none(tmp_path: Path
 @pytest.mark.parametrize(
     ("state", "cause", "said"),
     [
-        ("running", "killed by SIGTERM", b""),
-        ("stopping", "killed by SIGPWR", b"EXTEND_TIMEOUT"),
+        ("running", "killed by SIGTERM", set()),
+        ("stopping", "killed by SIGPWR", {b"EXTEND_TIMEOUT_USEC"}),
     ],
 )
 def test_agent_stop_signal_shows_whether_the_machine_shuts_down(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, cause: str, said: bytes
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    systemd: socket.socket,
+    state: str,
+    cause: str,
+    said: set[bytes],
 ) -> None:
     """On shutdown the agent stops its containers, and systemd waits for it."""
     program = tmp_path / "systemctl"
     program.write_text(f"#!/bin/sh\necho {state}\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(tmp_path / "notify"))
-        systemd.setblocking(False)
-        with host(tmp_path / "host") as running:
-            running.wait_pid("agent")
-            running.end()
-            assert [line["cause"] for line in running.events("child exited")] == [cause]
-        assert (systemd.recv(100) if said else b"").startswith(said)
+    with host(tmp_path / "host") as running:
+        running.wait_pid("agent")
+        running.end()
+        assert [line["cause"] for line in running.events("child exited")] == [cause]
+    assert {line.partition(b"=")[0] for line in notifications(systemd)} == said
 
 
 def test_manager_outlives_the_agent_when_the_machine_shuts_down(tmp_path: Path) -> None:
@@ -272,21 +276,17 @@ def test_manager_outlives_the_agent_when_the_machine_shuts_down(tmp_path: Path) 
 
 
 def test_agent_can_extend_the_systemd_stop_timeout(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, systemd: socket.socket
 ) -> None:
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(tmp_path / "notify"))
-        systemd.settimeout(10)
-        with host(tmp_path / "host") as running:
-            running.ask("agent", {"ignore": MACHINE_SHUTDOWN_SIGNAL})
-            assert "not shutting down" in running.ask("agent", {"need_time": 600})["error"]
-            Path(running.config.run, STOP_CONTAINERS_FILE).touch()
-            running.process.terminate()
-            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=220000000"
-            assert running.ask("agent", {"need_time": 600}) == {}
-            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=640000000"
-            running.ask("agent", {"exit": 0})
+    with host(tmp_path / "host") as running:
+        running.ask("agent", {"ignore": MACHINE_SHUTDOWN_SIGNAL})
+        assert "not shutting down" in running.ask("agent", {"need_time": 600})["error"]
+        Path(running.config.run, STOP_CONTAINERS_FILE).touch()
+        running.process.terminate()
+        assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=220000000"
+        assert running.ask("agent", {"need_time": 600}) == {}
+        assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=640000000"
+        running.ask("agent", {"exit": 0})
 
 
 def test_kept_descriptors_outlive_the_agent(tmp_path: Path) -> None:
@@ -317,6 +317,12 @@ def test_preloaded_module_that_starts_threads_is_rejected(tmp_path: Path) -> Non
         broken = RunningHost(running.config, shared=[f"{PROGRAMS}.threaded"])
         assert broken.process.wait(10) == 1
         assert f"importing {PROGRAMS}.threaded started 1 threads" in running.log.read_text()
+
+
+def notifications(systemd: socket.socket) -> list[bytes]:
+    """Return what has arrived so far."""
+    systemd.sendto(b"end", systemd.getsockname())
+    return list(iter(lambda: systemd.recv(100), b"end"))
 
 
 def roles(running: RunningHost) -> object:
