@@ -3,7 +3,7 @@
 import asyncio
 import os
 import secrets
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -97,16 +97,17 @@ async def test_job_has_no_privileges_and_ends_when_cancelled(agent, tmp_path, mo
     connections = asyncio.Queue()
     silent = await asyncio.start_server(lambda *both: connections.put_nowait(both), "127.0.0.1")
     url = f"http://127.0.0.1:{silent.sockets[0].getsockname()[1]}/a.git"
-    async with silent, agent() as engine, asyncio.TaskGroup() as group:
-        job = group.create_task(
-            run(engine, Remote(url=url, password="hunter2"), ListBranches())
-        )
-        reader, writer = await connections.get()
-        pids = await engine.runtime.pids(*engine.runtime.containers())
-        await asyncio.to_thread(check_processes, pids, tmp_path)
-        job.cancel()
-        await reader.read()
-        writer.close()
+    with closing(silent):
+        async with agent() as engine, asyncio.TaskGroup() as group:
+            job = group.create_task(
+                run(engine, Remote(url=url, password="hunter2"), ListBranches())
+            )
+            reader, writer = await connections.get()
+            pids = await engine.runtime.pids(*engine.runtime.containers())
+            await asyncio.to_thread(check_processes, pids, tmp_path)
+            job.cancel()
+            await reader.read()
+            writer.close()
 
 
 def check_processes(pids, data_directory):
