@@ -150,15 +150,19 @@ class State:
             before = self.specs | {service: last.specs[service] for service in later}
             deploy = self.versions.numbered(self.writer[later[0]])
             reached = {s for s in later if deploy and deploy.has({s: self.specs[s]})}
-            undone = {  # by the automatic rollback of docker's update
-                service
-                for service, code in zip(SERVICES, deploy.code if reached else (), strict=False)
-                if code == deploy.number
-                and self.specs[service].image != deploy.specs[service].image
-                if not last.has({service: self.specs[service]})
-            }
+            undone = self._undone(deploy, last) if reached else set()
             behind = (self.versions.behind(before) | undone) - reached
             self._add_version("docker", self.specs, behind, unproven=self._unproven(self.specs))
+
+    def _undone(self, deploy: Version, last: Version) -> set[str]:
+        """Return the services that lost the deploy's image when docker's update rolled back."""
+        return {
+            service
+            for service, code in zip(SERVICES, deploy.code, strict=True)
+            if code == deploy.number
+            if self.specs[service].image != deploy.specs[service].image
+            if not last.has({service: self.specs[service]})
+        }
 
     def settle(self) -> None:
         """Give the versions that no rollout watches the states that their specs show."""
