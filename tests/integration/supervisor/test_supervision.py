@@ -147,6 +147,7 @@ def test_killed_etcd_is_restarted_once(tmp_path: Path) -> None:
 def test_systemd_is_notified_when_the_agent_reports_ready(
     tmp_path: Path, systemd: socket.socket
 ) -> None:
+    systemd.settimeout(5)
     with host(tmp_path / "host") as running:
         running.ask("agent", {"start_manager": True})
         etcd = running.ask("agent", {"start_etcd": etcd_command(21387)})["pids"][2]
