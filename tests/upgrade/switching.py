@@ -1,5 +1,6 @@
 """Changes the version of a sandbox's hosts, and reads what their daemons have logged."""
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,9 +9,12 @@ from tests.polling import eventually
 from tests.upgrade.versions import RELEASES, Version
 
 
-def take(cluster: Cluster, host: str, version: Version, manager: str = "m2") -> None:
+def take(
+    cluster: Cluster, host: str, version: Version, manager: str = "m2", pause_seconds: float = 0
+) -> None:
     """Restart a host's daemons with this version."""
     cluster.sandbox("stop", host)
+    time.sleep(pause_seconds)
     cluster.shoal = (str(version.shoal),)
     cluster.sandbox("start", host)
     running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()

@@ -1,0 +1,46 @@
+"""The upgrade guide's step for busy hosts: with a longer heartbeat, tasks stay in place."""
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.cluster import Cluster, build_images
+from tests.upgrade.switching import logged, take
+from tests.upgrade.versions import TODAY, Version
+
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.alone,
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(900),
+]
+
+
+@pytest.fixture
+def cluster(fourth: Version) -> Iterator[Cluster]:
+    """Three managers of 0.4.0, with a task on each."""
+    build_images()
+    found = Cluster(f"sr{os.getpid() % 100000}")
+    found.shoal = (str(fourth.shoal),)
+    try:
+        found.up(3, 0)
+        found.load("demo-web-1")
+        found.docker("m1", "service", "create", "--name=web", "--replicas=3", "demo/web:1")
+        assert all(found.containers_on(host, "web") for host in found.hosts)
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) -> None:
+    before = cluster.containers()
+    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=15s")
+    assert "Heartbeat Period: 15 seconds" in cluster.docker("m1", "info")
+    for host in ("m2", "m3", "m1"):  # the leader last, as in `shoal cluster upgrade`
+        take(cluster, host, TODAY, pause_seconds=35)
+    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=1s")
+    take(cluster, "m3", TODAY)
+    assert logged(cluster, '"reason": "node down"') == []
+    assert cluster.containers() == before
