@@ -1,6 +1,7 @@
 """The upgrade guide's step for busy hosts: with a longer heartbeat, tasks stay in place."""
 
 import os
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -38,9 +39,11 @@ def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) ->
     before = cluster.containers()
     cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=15s")
     assert "Heartbeat Period: 15 seconds" in cluster.docker("m1", "info")
-    for host in ("m2", "m3", "m1"):  # the leader last, as in `shoal cluster upgrade`
+    leader = cluster.leader("m1")  # goes last, as in `shoal cluster upgrade`
+    for host in sorted(cluster.hosts, key=leader.__eq__):
         take(cluster, host, TODAY, pause_seconds=35)
     cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=1s")
-    take(cluster, "m3", TODAY)
+    assert "Heartbeat Period: 1 second" in cluster.docker("m1", "info")
+    time.sleep(20)  # a node that has not reconnected is down by then
     assert logged(cluster, '"reason": "node down"') == []
     assert cluster.containers() == before
