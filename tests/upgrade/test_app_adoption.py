@@ -9,9 +9,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.tools import tool
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.user import User
 from tests.upgrade.versions import SECOND, TODAY, Version
 
@@ -139,15 +140,9 @@ class App:
 
 @pytest.fixture
 def user(release: Version, tmp_path):
-    build_images()
-    cluster = Cluster(f"a{os.getpid() % 100000}")
-    cluster.shoal = (str(release.shoal),)
-    try:
-        cluster.up(1, 0)
+    with release_sandbox(release, 1, 0) as cluster:
         cluster.load("demo-web-1")
         yield User(cluster, tmp_path)
-    finally:
-        cluster.sandbox("down")
 
 
 def await_manager(cluster: Cluster) -> None:

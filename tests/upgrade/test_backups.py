@@ -1,6 +1,5 @@
 """This version restores the backups of each release directly."""
 
-import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -8,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 
@@ -19,11 +19,7 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mar
 @pytest.fixture
 def user(release: Version, tmp_path: Path) -> Iterator[User]:
     """A release's manager `m1`, with a service, a secret and a volume, and a spare host."""
-    build_images()
-    cluster = Cluster(f"b{os.getpid() % 100000}")
-    cluster.shoal = (str(release.shoal),)
-    try:
-        cluster.up(1, 1, "--bare")
+    with release_sandbox(release, 1, 1, "--bare") as cluster:
         cluster.load("demo-web-1")
         cluster.docker(
             "m1", "swarm", "init", "--advertise-addr", cluster.hosts["m1"]["address"]
@@ -34,8 +30,6 @@ def user(release: Version, tmp_path: Path) -> Iterator[User]:
         cluster.await_running("m1", "web", 1)
         in_volume(cluster, "m1", "echo kept >/data/row")
         yield User(cluster, tmp_path)
-    finally:
-        cluster.sandbox("down")
 
 
 def in_volume(cluster: Cluster, host: str, script: str) -> str:

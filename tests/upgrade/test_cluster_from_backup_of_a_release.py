@@ -1,6 +1,5 @@
 """`shoal cluster create --from` with the backups and the hosts of earlier releases."""
 
-import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_cluster_from_backup import COMPOSE, DOCKERFILE, rows, write
 from tests.tools import tool
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
@@ -26,10 +26,7 @@ def hosts(release: Version, tmp_path: Path, monkeypatch) -> Iterator[MeshCluster
     (project / "Dockerfile").write_text(DOCKERFILE)
     (project / "compose.yaml").write_text(COMPOSE.replace("node.labels.disk==ssd", ""))
     shutil.copy(tool("busybox"), project)
-    hosts = MeshCluster(f"f{os.getpid() % 100000}")
-    hosts.shoal = (str(release.shoal),)
-    try:
-        hosts.up(2, 0, "--mesh", "--bare")
+    with release_sandbox(release, 2, 0, "--mesh", "--bare", kind=MeshCluster) as hosts:
         hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.hosts["m1"]["address"])
         for command in (
             ("deploy", "-f", str(project / "compose.yaml")),
@@ -40,8 +37,6 @@ def hosts(release: Version, tmp_path: Path, monkeypatch) -> Iterator[MeshCluster
             done = hosts.run_shoal("m1", *command)
             assert done.returncode == 0, done.stderr
         yield hosts
-    finally:
-        hosts.sandbox("down")
 
 
 def upgrade_spare_host(hosts: MeshCluster) -> None:

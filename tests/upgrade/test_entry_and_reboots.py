@@ -23,7 +23,7 @@ from shoal.cli.client.saved_clusters import (
     SavedNode,
     edit_clusters,
 )
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import SERVICE, Lan
 from tests.e2e.test_shutdowns import log_of
 from tests.git_server import git_server
@@ -31,6 +31,7 @@ from tests.knot import ZONE, Knot
 from tests.polling import eventually
 from tests.project_files import write_files
 from tests.tools import tool
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = pytest.mark.release
@@ -157,11 +158,7 @@ def _version_of(host: str, status: dict) -> str:
 
 @pytest.fixture
 def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
-    build_images()
-    cluster = Cluster(f"e{os.getpid() % 100000}")
-    cluster.shoal = (str(third.shoal),)
-    try:
-        cluster.up(1, 2, "--mesh")
+    with release_sandbox(third, 1, 2, "--mesh") as cluster:
         cluster.shoal = (str(TODAY.shoal),)
         cluster.load("demo-web-1")
         with closing(Knot(cluster.machine_address)) as knot:
@@ -169,9 +166,6 @@ def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
             found = Shop(cluster, knot, tmp_path, third)
             found.create()
             yield found
-    finally:
-        cluster.shoal = (str(TODAY.shoal),)
-        cluster.sandbox("down")
 
 
 def use_the_new_client(shop: Shop) -> None:

@@ -5,7 +5,6 @@ backups with definitions. The daemons and the `shoal` of 0.4.0 create all of it.
 """
 
 import json
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
@@ -14,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from scripts.benchmarks.visitor import visiting
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import CRASHING, GitApp, project
 from tests.e2e.test_floating_ip import Lan
 from tests.git_server import GitServer, git_server
@@ -25,6 +24,7 @@ from tests.tools import tool
 from tests.upgrade.connections import repeating
 from tests.upgrade.difference import lost
 from tests.upgrade.inventory import Inventory, inventory
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, logged, take
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version
@@ -132,13 +132,10 @@ class Site:
 
 @pytest.fixture(params=["plain", "mesh"])
 def site(request: pytest.FixtureRequest, fourth: Version, tmp_path: Path) -> Iterator[Site]:
-    build_images()
     tool("restic")
-    cluster = Cluster(f"g{os.getpid() % 100000}")
-    cluster.shoal = (str(fourth.shoal),)
+    flags = ["--mesh"] if request.param == "mesh" else []
     with ExitStack() as stack:
-        stack.callback(cluster.sandbox, "down")
-        cluster.up(len(HOSTS), 0, *(["--mesh"] if request.param == "mesh" else []))
+        cluster = stack.enter_context(release_sandbox(fourth, len(HOSTS), 0, *flags))
         cluster.load("busybox-latest")
         server = stack.enter_context(git_server(cluster.machine_address))
         knot = stack.enter_context(closing(Knot(cluster.machine_address)))

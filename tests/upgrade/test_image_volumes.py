@@ -1,7 +1,6 @@
 """An anonymous volume of an app of 0.4.0 pins its service only from the next deploy on."""
 
 import json
-import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -11,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_service_volumes import SLEEPER, inside
 from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -27,16 +27,9 @@ NOTICE = "anonymous volumes of "
 
 @pytest.fixture
 def cluster(fourth: Version) -> Iterator[Cluster]:
-    build_images()
-    hosts = Cluster(f"i{os.getpid() % 100000}")
-    hosts.shoal = (str(fourth.shoal),)
-    try:
-        hosts.up(1, 1)
+    with release_sandbox(fourth, 1, 1) as hosts:
         hosts.load("busybox-latest")
         yield hosts
-    finally:
-        hosts.shoal = (str(TODAY.shoal),)
-        hosts.sandbox("down")
 
 
 def switch(cluster: Cluster, host: str, version: Version) -> None:

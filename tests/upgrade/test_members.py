@@ -1,23 +1,16 @@
 """The members of an app that 0.4.0 deployed are spared after an upgrade, without a restart."""
 
-import os
-
-from tests.e2e.cluster import Cluster, build_images, container_of
+from tests.e2e.cluster import container_of
 from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.e2e.test_unhealthy_members import PORTS, write_project
 from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY
 
 pytestmark = MARKS
 
 
 def test_members_are_spared_between_an_upgrade_and_a_downgrade(fourth, tmp_path):
-    build_images()
-    cluster = Cluster(f"u{os.getpid() % 100000}")
-    cluster.shoal = (str(fourth.shoal),)
-    pair = Example(cluster, tmp_path / "pair")
-    pair.folder.mkdir()
-
     def switch(version):
         cluster.sandbox("stop", "m1")
         cluster.shoal = (str(version.shoal),)
@@ -28,9 +21,10 @@ def test_members_are_spared_between_an_upgrade_and_a_downgrade(fourth, tmp_path)
         ask = ("service", "ls", "--format={{.Replicas}}")
         eventually(lambda: cluster.docker("m1", *ask).split(), ([wanted] * 2).__eq__, PATIENCE)
 
-    try:
-        cluster.up(1, 0)
+    with release_sandbox(fourth, 1, 0) as cluster:
         cluster.load("busybox-latest")
+        pair = Example(cluster, tmp_path / "pair")
+        pair.folder.mkdir()
         write_project(pair, "test ! -e /tmp/sick")
         pair.shoal("deploy")
         before = cluster.containers()
@@ -46,6 +40,3 @@ def test_members_are_spared_between_an_upgrade_and_a_downgrade(fourth, tmp_path)
         switch(fourth)
         eventually(cluster.containers, lambda now: len(now.keys() - before) == 2, PATIENCE)
         await_replicas("1/1")
-    finally:
-        cluster.shoal = (str(TODAY.shoal),)
-        cluster.sandbox("down")

@@ -12,9 +12,10 @@ from contextlib import ExitStack
 import dnslib
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
 from tests.integration.network.lab import inside
 from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
@@ -24,17 +25,11 @@ RESOLVER = ("127.0.0.11", 53)
 
 @pytest.fixture
 def host(release: Version) -> Iterator[Cluster]:
-    build_images()
-    found = Cluster(f"n{os.getpid() % 100000}")
-    found.shoal = (str(release.shoal),)
-    try:
-        found.up(1, 0)
+    with release_sandbox(release, 1, 0) as found:
         found.load("busybox-latest")
         found.docker("m1", "network", "create", "local")
         found.docker("m1", "network", "create", "-d", "overlay", "--attachable", "wide")
         yield found
-    finally:
-        found.sandbox("down")
 
 
 class Container:

@@ -1,7 +1,6 @@
 """A redirect waits until no node runs 0.4, and the site survives a node that goes back."""
 
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -9,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.test_ingress import Site
 from tests.polling import eventually
 from tests.tools import tool
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, take
 from tests.upgrade.versions import TODAY, Version
 
@@ -30,20 +29,13 @@ WEB = {
 @pytest.fixture
 def site(fourth: Version, tmp_path: Path) -> Iterator[Site]:
     """A manager and a worker of 0.4.0, with the ingress on both."""
-    build_images()
-    cluster = Cluster(f"rd{os.getpid() % 100000}")
-    cluster.shoal = (str(fourth.shoal),)
-    try:
-        cluster.up(1, 1)
+    with release_sandbox(fourth, 1, 1) as cluster:
         cluster.load("demo-web-1")
         found = Site(cluster, tmp_path / "ca.pem")
         found.ingress("on", "--traefik", str(tool("traefik")))
         root = eventually(lambda: cluster.call("m1", "/shoal/v1/ingress/ca"), bool)
         found.ca.write_text(root["Certificate"])
         yield found
-    finally:
-        cluster.shoal = (str(TODAY.shoal),)
-        cluster.sandbox("down")
 
 
 def test_redirect_needs_all_nodes_upgraded(site: Site, fourth: Version, tmp_path: Path) -> None:

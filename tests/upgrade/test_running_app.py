@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, container_of, pid_of, vip_of
+from tests.e2e.cluster import Cluster, container_of, pid_of, vip_of
 from tests.polling import eventually
 from tests.project_files import write_files
 from tests.upgrade.connections import Connections, repeating
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -167,20 +168,15 @@ class Shop:
 
 @pytest.fixture
 def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
-    build_images()
-    cluster = Cluster(f"a{os.getpid() % 100000}")
-    cluster.shoal = (str(third.shoal),)
-    found = Shop(cluster, tmp_path, third)
-    try:
-        cluster.up(1, 2)
+    with release_sandbox(third, 1, 2) as cluster:
         cluster.load("busybox-latest")
-        found.create()
-        yield found
-    finally:
-        for connections in found.calls.values():
-            connections.close()
-        cluster.shoal = (str(TODAY.shoal),)  # 0.3.0 would leave the hosts' reset buttons
-        cluster.sandbox("down")
+        found = Shop(cluster, tmp_path, third)
+        try:
+            found.create()
+            yield found
+        finally:
+            for connections in found.calls.values():
+                connections.close()
 
 
 def test_app_runs_through_upgrade_and_downgrade(

@@ -1,12 +1,12 @@
 """The upgrade guide's step for busy hosts: with a longer heartbeat, tasks stay in place."""
 
-import os
 import time
 from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images
+from tests.e2e.cluster import Cluster
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import logged, take
 from tests.upgrade.versions import TODAY, Version
 
@@ -22,17 +22,11 @@ pytestmark = [
 @pytest.fixture
 def cluster(fourth: Version) -> Iterator[Cluster]:
     """Three managers of 0.4.0, with a task on each."""
-    build_images()
-    found = Cluster(f"sr{os.getpid() % 100000}")
-    found.shoal = (str(fourth.shoal),)
-    try:
-        found.up(3, 0)
+    with release_sandbox(fourth, 3, 0) as found:
         found.load("demo-web-1")
         found.docker("m1", "service", "create", "--name=web", "--replicas=3", "demo/web:1")
         assert all(found.containers_on(host, "web") for host in found.hosts)
         yield found
-    finally:
-        found.sandbox("down")
 
 
 def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) -> None:

@@ -1,6 +1,5 @@
 """A single task keeps its connections while its host changes between versions."""
 
-import os
 import socket
 from collections.abc import Iterator
 from functools import partial
@@ -8,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, pid_of
+from tests.e2e.cluster import Cluster, pid_of
 from tests.e2e.test_names_of_apps import APP, App
 from tests.integration.network.lab import inside
 from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
@@ -19,15 +19,9 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mar
 
 @pytest.fixture
 def host(third: Version) -> Iterator[Cluster]:
-    build_images()
-    found = Cluster(f"s{os.getpid() % 100000}")
-    found.shoal = (str(third.shoal),)
-    try:
-        found.up(1, 0)
+    with release_sandbox(third, 1, 0) as found:
         found.load("busybox-latest")
         yield found
-    finally:
-        found.sandbox("down")
 
 
 def test_connections_survive_upgrade_and_downgrade(

@@ -1,6 +1,5 @@
 """`shoal ingress upgrade` on a cluster of 0.3.0 that runs Traefik from a loaded image."""
 
-import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -8,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, PROXY_SERVICE
-from tests.e2e.cluster import ROOT, Cluster, build_images, container_of
+from tests.e2e.cluster import ROOT, container_of
 from tests.e2e.host_registry import registry_on
 from tests.e2e.load import Load
 from tests.e2e.program_image import libraries_of
@@ -16,6 +15,7 @@ from tests.e2e.test_ingress import Site
 from tests.polling import eventually
 from tests.tools import tool
 from tests.unit.agent.images.crafting import config_of, docker_archive
+from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import Version, earlier
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -27,11 +27,7 @@ _ROUTE = "--label=traefik.http.routers.site"
 @pytest.fixture
 def site(third: Version, archive: Path, tmp_path: Path):
     """A manager and a worker of 0.3.0. Only the worker runs Traefik."""
-    build_images()
-    cluster = Cluster(f"t{os.getpid() % 100000}")
-    cluster.shoal = (str(third.shoal),)
-    try:
-        cluster.up(1, 1)
+    with release_sandbox(third, 1, 1) as cluster:
         cluster.load("demo-web-1")
         cluster.docker("w1", "load", "-i", str(archive))
         cluster.docker("m1", "node", "update", "--label-add=edge=true", "w1")
@@ -44,8 +40,6 @@ def site(third: Version, archive: Path, tmp_path: Path):
         found.ingress("on", "--node-label=edge=true", "--traefik=image")
         eventually(lambda: cluster.get("w1", 80), lambda page: "demo/web" in page)
         yield found
-    finally:
-        cluster.sandbox("down")
 
 
 @pytest.fixture
