@@ -9,16 +9,23 @@ from tests.polling import eventually
 from tests.upgrade.versions import RELEASES, Version
 
 
-def take(
-    cluster: Cluster, host: str, version: Version, manager: str = "m2", pause_seconds: float = 0
+def restart_with(
+    cluster: Cluster, host: str, version: Version, pause_seconds: float = 0
 ) -> None:
-    """Restart a host's daemons with this version."""
+    """Restart a host's daemons with this version, which also runs later `shoal` commands."""
     cluster.sandbox("stop", host)
     time.sleep(pause_seconds)
     cluster.shoal = (str(version.shoal),)
     cluster.sandbox("start", host)
     running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
     assert str(version.shoal) in running.split("\0")
+
+
+def take(
+    cluster: Cluster, host: str, version: Version, manager: str = "m2", pause_seconds: float = 0
+) -> None:
+    """Restart a host's daemons with this version, and wait until its node is ready."""
+    restart_with(cluster, host, version, pause_seconds)
     eventually(lambda: cluster.node_state(manager, host), lambda state: state == "Ready")
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 

@@ -13,6 +13,7 @@ from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.user import User
 from tests.upgrade.versions import SECOND, TODAY, Version
 
@@ -151,9 +152,7 @@ def await_manager(cluster: Cluster) -> None:
 
 
 def install(cluster: Cluster, version: Version) -> None:
-    cluster.sandbox("stop", "m1")
-    cluster.shoal = (str(version.shoal),)
-    cluster.sandbox("start", "m1")
+    restart_with(cluster, "m1", version)
     await_manager(cluster)
 
 

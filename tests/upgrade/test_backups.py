@@ -10,6 +10,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 
@@ -50,9 +51,7 @@ def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> 
     user.shoal("backup", "cluster.backup")
     user.shoal("volume", "backup", "data", "volume.backup")
     cluster.sandbox("kill", "m1")
-    cluster.sandbox("stop", "w1")
-    cluster.shoal = (str(TODAY.shoal),)
-    cluster.sandbox("start", "w1")
+    restart_with(cluster, "w1", TODAY)
     user.shoal("restore", "cluster.backup", host="w1")
     said = user.shoal("backup", "verify", "cluster.backup", host="w1")
     assert f"Shoal {release.number}" in said

@@ -11,6 +11,7 @@ from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_cluster_from_backup import COMPOSE, DOCKERFILE, rows, write
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
@@ -39,12 +40,6 @@ def hosts(release: Version, tmp_path: Path, monkeypatch) -> Iterator[MeshCluster
         yield hosts
 
 
-def upgrade_spare_host(hosts: MeshCluster) -> None:
-    hosts.sandbox("stop", "m2")
-    hosts.shoal = (str(TODAY.shoal),)
-    hosts.sandbox("start", "m2")
-
-
 @pytest.mark.parametrize("release", ["third"], indirect=True)
 def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path):
     create = "cluster", "create", "--from", str(tmp_path / "backups"), "m2"
@@ -52,7 +47,7 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path
         assert "too old for --from" in laptop.refused(*create)
     assert not hosts.call("m2", "/info")["Swarm"]["NodeID"]
 
-    upgrade_spare_host(hosts)
+    restart_with(hosts, "m2", TODAY)
     with ssh_hosts(hosts.plan) as laptop:
         done = laptop.run("shoal", *create)
         assert done.returncode == 1
@@ -65,7 +60,7 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path
 @pytest.mark.parametrize("release", ["fourth"], indirect=True)
 def test_backups_with_images_bring_the_app_back_without_its_project(hosts, tmp_path):
     shutil.rmtree(tmp_path / "shop")
-    upgrade_spare_host(hosts)
+    restart_with(hosts, "m2", TODAY)
     with ssh_hosts(hosts.plan) as laptop:
         said = laptop.shoal("cluster", "create", "--from", str(tmp_path / "backups"), "m2")
     assert "Running: shop" in said

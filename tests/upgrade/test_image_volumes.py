@@ -14,6 +14,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.test_service_volumes import SLEEPER, inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -33,9 +34,7 @@ def cluster(fourth: Version) -> Iterator[Cluster]:
 
 
 def switch(cluster: Cluster, host: str, version: Version) -> None:
-    cluster.sandbox("stop", host)
-    cluster.shoal = (str(version.shoal),)
-    cluster.sandbox("start", host)
+    restart_with(cluster, host, version)
     cluster.shoal = (str(TODAY.shoal),)
     eventually(
         lambda: cluster.call("m1", "/shoal/v1/upgrade"),

@@ -5,6 +5,7 @@ from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.e2e.test_unhealthy_members import PORTS, write_project
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY
 
 pytestmark = MARKS
@@ -12,9 +13,7 @@ pytestmark = MARKS
 
 def test_members_are_spared_between_an_upgrade_and_a_downgrade(fourth, tmp_path):
     def switch(version):
-        cluster.sandbox("stop", "m1")
-        cluster.shoal = (str(version.shoal),)
-        cluster.sandbox("start", "m1")
+        restart_with(cluster, "m1", version)
         eventually(lambda: cluster.node_state("m1", "m1"), "Ready".__eq__, PATIENCE)
 
     def await_replicas(wanted):

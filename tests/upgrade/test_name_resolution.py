@@ -72,7 +72,7 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
 
-    def restart_with(version: Version) -> None:
+    def switch(version: Version) -> None:
         host.sandbox("stop", "m1")
         assert not containers[0].resolves()
         host.shoal = (str(version.shoal),)
@@ -82,7 +82,7 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
     with ExitStack() as sockets:
         containers = [Container(host, f"old{net}", net, sockets) for net in ("local", "wide")]
         await_answers()
-        restart_with(TODAY)
+        switch(TODAY)
         containers.append(Container(host, "new", "local", sockets))
         with containers[0].open_socket(socket.SOCK_DGRAM) as own_server:
             own_server.bind(("0.0.0.0", 53))
@@ -90,4 +90,4 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
         for version in (fourth, third, TODAY):
-            restart_with(version)
+            switch(version)

@@ -13,6 +13,7 @@ from tests.polling import eventually
 from tests.project_files import write_files
 from tests.upgrade.connections import Connections, repeating
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -134,9 +135,7 @@ class Shop:
     def switch(self, host: str, version: Version) -> None:
         """Restart a host's daemons with a version, under traffic."""
         with repeating(self._check_connections):
-            self.cluster.sandbox("stop", host)
-            self.cluster.shoal = (str(version.shoal),)
-            self.cluster.sandbox("start", host)
+            restart_with(self.cluster, host, version)
             eventually(lambda: self.cluster.node_state("m1", host), "Ready".__eq__)
             for client, server in CALLS:
                 self._await_answer(client, server)

@@ -12,6 +12,7 @@ from tests.e2e.test_names_of_apps import APP, App
 from tests.integration.network.lab import inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
@@ -32,16 +33,14 @@ def test_connections_survive_upgrade_and_downgrade(
         made.settimeout(5)
         return made
 
-    def restart_with(version: Version) -> None:
+    def switch(version: Version) -> None:
         before = host.containers()
         with in_namespace("web") as listener, in_namespace("db") as client:
             listener.bind(("0.0.0.0", 0))
             listener.listen()
             client.connect((app.address("web"), listener.getsockname()[1]))
             with listener.accept()[0] as server:
-                host.sandbox("stop", "m1")
-                host.shoal = (str(version.shoal),)
-                host.sandbox("start", "m1")
+                restart_with(host, "m1", version)
                 is_new = version is not third
                 eventually(
                     partial(app.source, "m1"), lambda seen: seen and (seen == address) == is_new
@@ -55,8 +54,8 @@ def test_connections_survive_upgrade_and_downgrade(
     app = App(host, tmp_path)
     app.deploy("node.role == manager")
     address = app.address("db")
-    restart_with(TODAY)
+    switch(TODAY)
     host.docker("m1", "service", "update", "--force", "-q", f"{APP}_db")
     app.check("m1", address)
     for version in (fourth, third, TODAY):
-        restart_with(version)
+        switch(version)
