@@ -158,6 +158,10 @@ class Cluster:
     def run_directory(self, host: str) -> Path:
         return Path(self.hosts[host]["docker_host"].removeprefix("unix://")).parent
 
+    def log(self, host: str) -> str:
+        """Return what the host's daemons have logged."""
+        return (self.run_directory(host).with_name("state") / "host.log").read_text()
+
     def daemons(self, host: str) -> list[int]:
         """Return the PIDs of this host's live Shoal and etcd processes."""
         wanted = str(self.run_directory(host)).encode()

@@ -58,7 +58,7 @@ def copy_disk(cluster: Cluster, source: str, target: str) -> None:
 
 def started_programs(cluster: Cluster, host: str) -> set[str]:
     """Return what the supervisor has started since the host got its disk."""
-    log = (cluster.run_directory(host).parent / "state" / "host.log").read_text()
+    log = cluster.log(host)
     return {json.loads(line)["child"] for line in log.splitlines() if "child started" in line}
 
 

@@ -178,7 +178,7 @@ def test_task_keeps_running_until_traefik_with_stale_route_is_replaced(site: Sit
         return bool(cluster.call(host, f"/containers/{container}/json")["State"]["Running"])
 
     eventually(partial(runs, "m1", task), lambda running: not running, 120, pause=0.5)
-    log = (cluster.run_directory("m1").with_name("state") / "host.log").read_text()
+    log = cluster.log("m1")
     is_very_slow = '"seconds": 30.0, "event": "task not drained in time"' in log
     assert not runs(EDGE, traefik) or is_very_slow
     said = "replaces one that failed: Traefik did not load its new routes"

@@ -40,10 +40,6 @@ def visit(address: str) -> str:
     return subprocess.run(words, capture_output=True, text=True, check=False).stdout
 
 
-def log_of(cluster: Cluster, host: str) -> str:
-    return (cluster.run_directory(host).with_name("state") / "host.log").read_text()
-
-
 @pytest.mark.usefixtures("images")
 def test_reboot_moves_a_task_first_and_fails_no_request() -> None:
     with own_cluster(1, 1) as cluster:
@@ -89,5 +85,5 @@ def test_leader_hands_over_and_its_staying_tasks_leave_rotation() -> None:
             cluster.await_running(other, "site", 4)
 
         assert (statuses, load.failures) == ({"200"}, {})
-        assert "the managers have released this node" in log_of(cluster, leader)
+        assert "the managers have released this node" in cluster.log(leader)
         assert cluster.leader(other) != leader

@@ -30,20 +30,20 @@ def take(
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 
 
-def _log(cluster: Cluster, host: str) -> list[str]:
-    file = cluster.run_directory(host).with_name("state") / "host.log"
-    return file.read_text().splitlines()
-
-
 def logged(cluster: Cluster, text: str) -> list[str]:
     """Return the log lines of all hosts' daemons that contain this text."""
-    return [line for host in cluster.hosts for line in _log(cluster, host) if text in line]
+    return [
+        line
+        for host in cluster.hosts
+        for line in cluster.log(host).splitlines()
+        if text in line
+    ]
 
 
 def _with_earlier_lines(cluster: Cluster, lines: list[str]) -> Iterator[str]:
     """The cause of a daemon's exit, such as a traceback, precedes the supervisor's line."""
     for host in cluster.hosts:
-        log = _log(cluster, host)
+        log = cluster.log(host).splitlines()
         ends = [index for index, line in enumerate(log) if line in lines]
         for index, line in enumerate(log):
             if any(0 <= end - index < 80 for end in ends):

@@ -25,7 +25,6 @@ from shoal.cli.client.saved_clusters import (
 )
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import SERVICE, Lan
-from tests.e2e.test_shutdowns import log_of
 from tests.git_server import git_server
 from tests.knot import ZONE, Knot
 from tests.polling import eventually
@@ -125,9 +124,9 @@ class Shop:
 
     def reboot(self, host: str, version: Version) -> str:
         """Shut a host down and boot it; return the log of its shutdown."""
-        known = len(log_of(self.cluster, host))
+        known = len(self.cluster.log(host))
         self.cluster.reboot(host, stays_off=True)
-        logged = log_of(self.cluster, host)[known:]
+        logged = self.cluster.log(host)[known:]
         self.start(host, version)
         self.await_traefik(host)
         return logged
@@ -275,7 +274,7 @@ def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop, fourth: Ve
     use_the_old_client(shop)
     go_back(shop, fourth)
     for host in HOSTS:
-        assert "Traceback" not in log_of(shop.cluster, host)
+        assert "Traceback" not in shop.cluster.log(host)
 
 
 def test_both_clients_share_the_saved_clusters(third: Version, tmp_path: Path) -> None:
