@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+from agent.metrics.starvation import STARVED
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
@@ -42,16 +43,30 @@ def things(cluster: Cluster, host: str) -> Things:
     }
 
 
+def _things_and_problems(cluster: Cluster, host: str) -> Things:
+    """Like `things`, with the IDs of all problems so far in place of their files.
+
+    Starvation is left out, because tests that run beside this one can cause it.
+    """
+    found = things(cluster, host)
+    found["folders"] = [f for f in found["folders"] if Path(f).parts[:2] != ("run", "problems")]
+    reports = [line for line in cluster.log(host).splitlines() if '"event": "problem"' in line]
+    found["problems"] = sorted({json.loads(line)["id"] for line in reports} - {STARVED.id})
+    return found
+
+
 def settled_things(cluster: Cluster, host: str) -> Things:
     """List the host's resources once no IP address is tentative (1 to 2 seconds)."""
     return eventually(
-        lambda: things(cluster, host),
+        lambda: _things_and_problems(cluster, host),
         lambda found: not any(" tentative " in line for line in found["addresses"]),
     )
 
 
 def await_none_left(cluster: Cluster, host: str, before: Things) -> None:
-    eventually(lambda: difference(before, things(cluster, host)), lambda found: not found)
+    eventually(
+        lambda: difference(before, _things_and_problems(cluster, host)), lambda found: not found
+    )
 
 
 def store(cluster: Cluster, manager: str) -> list[str]:

@@ -7,6 +7,7 @@ networks, and writes the measurements to that file.
 import contextlib
 import json
 import os
+import signal
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -15,11 +16,14 @@ from typing import Any
 
 import pytest
 
+from agent.metrics.starvation import STARVED
 from manager.store.raft_log import MIN_HEAP_BYTES
+from shoal.common.host.host_problems import HostProblems
 from tests.e2e.cluster import Cluster
 from tests.e2e.leftovers import (
     await_none_left,
     descriptors,
+    difference,
     memory,
     settled_things,
     store,
@@ -100,6 +104,32 @@ def test_containers_and_networks_leak_no_resources(
     _create_kept(two)
     _round(two, rounds, replicas, runs, kill=True)
     check_nothing_left()
+
+
+def test_leak_check_accepts_a_starved_host_and_names_other_problems(two: Cluster) -> None:
+    _runs(two, "w1", "bridge", 2)
+    before = settled_things(two, "w1")
+    problems = HostProblems(two.run_directory("w1"))
+    agent = two.pids("w1")["agent"]
+
+    def problems_after_a_stall() -> list[str]:
+        os.kill(agent, signal.SIGSTOP)
+        try:
+            time.sleep(1)
+        finally:
+            os.kill(agent, signal.SIGCONT)
+        return [problem.id for problem in problems.all()]
+
+    eventually(problems_after_a_stall, lambda found: STARVED.id in found, PATIENCE)
+    await_none_left(two, "w1", before)
+
+    for _ in range(3):
+        two.kill_agent("w1")
+    two.sandbox("stop", "w1")  # ends the crash loop
+    two.sandbox("start", "w1")
+    assert not problems.all()
+    found = difference(before, settled_things(two, "w1"))
+    assert found["problems"] == {"come": ["daemon/agent"], "gone": []}
 
 
 def _create_kept(cluster: Cluster) -> None:
