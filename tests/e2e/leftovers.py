@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from agent.metrics.starvation import STARVED
+from shoal.common.host.host_problems import HostProblems
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
@@ -44,14 +45,16 @@ def things(cluster: Cluster, host: str) -> Things:
 
 
 def _things_and_problems(cluster: Cluster, host: str) -> Things:
-    """Like `things`, with the IDs of all problems so far in place of their files.
+    """Like `things`, with the IDs of all problems so far, also of those that have ended.
 
     Starvation is left out, because tests that run beside this one can cause it.
     """
     found = things(cluster, host)
-    found["folders"] = [f for f in found["folders"] if Path(f).parts[:2] != ("run", "problems")]
+    starved = HostProblems("run")._file(STARVED.id)
+    found["folders"] = [f for f in found["folders"] if Path(f) not in (starved, starved.parent)]
     reports = [line for line in cluster.log(host).splitlines() if '"event": "problem"' in line]
-    found["problems"] = sorted({json.loads(line)["id"] for line in reports} - {STARVED.id})
+    ids = (json.loads(line)["id"] for line in reports)
+    found["problems"] = sorted(problem for problem in ids if problem != STARVED.id)
     return found
 
 

@@ -130,6 +130,7 @@ def test_leak_check_accepts_a_starved_host_and_names_other_problems(two: Cluster
     assert not problems.all()
     found = difference(before, settled_things(two, "w1"))
     assert found["problems"] == {"come": ["daemon/agent"], "gone": []}
+    assert "run/problems" not in str(found)
 
 
 def _create_kept(cluster: Cluster) -> None:
