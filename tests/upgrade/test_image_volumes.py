@@ -72,8 +72,10 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     switch(cluster, "m1", fourth)
     switch(cluster, "m1", TODAY)
     eventually(forecast, lambda text: "its data in /data is there" in text)
+    # `shoal status` exits with 1 until w1 has reconnected to the restarted manager.
+    status = eventually(partial(run, "status"), seconds=15, ignoring=AssertionError)
+    assert "its data in /data is there" in status
     assert cluster.containers() == containers
-    assert "its data in /data is there" in run("status")
 
     cluster.docker("m1", "node", "update", "--availability=active", "m1")
     assert "except those of shop_db, which" in run("node", "drain", "--timeout=60s", "w1")
