@@ -6,7 +6,14 @@ from pathlib import Path
 
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
-from tests.upgrade.versions import RELEASES, Version
+from tests.upgrade.versions import RELEASES, SECOND, Version
+
+_FAULTS_OF_RELEASES = {
+    # a request arrives while the agent stops
+    '"TaskGroup <TaskGroup entered> is finished"': tuple(RELEASES),
+    # the agent forwards a response to a TLS client that has just disconnected
+    "'NoneType' object has no attribute '_write_appdata'": (SECOND,),
+}
 
 
 def restart_with(
@@ -50,15 +57,17 @@ def _with_earlier_lines(cluster: Cluster, lines: list[str]) -> Iterator[str]:
                 yield f"{host}: {line}"
 
 
-def _is_late_request_to_a_release(line: str) -> bool:
-    """Whether an agent before 0.5 has logged a request that arrived while it was stopping."""
-    is_of_release = any(f"/{commit}-" in line for commit in RELEASES)
-    return is_of_release and '"TaskGroup <TaskGroup entered> is finished"' in line
+def _is_known_fault_of_a_release(line: str) -> bool:
+    """Whether the exception is known, and its traceback has a file of an affected release."""
+    return any(
+        text in line and any(f"/{commit}-" in line for commit in commits)
+        for text, commits in _FAULTS_OF_RELEASES.items()
+    )
 
 
 def check_no_daemon_failed(cluster: Cluster) -> None:
     failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
     # gRPC may also log a session that is cancelled when its manager stops
     unexpected = [line for line in failures if "CancelledError" not in line]
-    unexpected = [line for line in unexpected if not _is_late_request_to_a_release(line)]
+    unexpected = [line for line in unexpected if not _is_known_fault_of_a_release(line)]
     assert not unexpected, "\n".join(_with_earlier_lines(cluster, unexpected))
