@@ -17,7 +17,8 @@ from shoal.cli.sandbox.plan import HostPlan, Layout, SandboxPlan, check_name
 from shoal.cli.sandbox.processes import DAEMONS
 from shoal.cli.sandbox.registry import DEFAULT_BASE, Registry
 from shoal.cli.tables import add_json_argument, print_table
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.common.linux.privileges import missing_privileges
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 
 DEFAULT_NAME = "default"
 _BASE_VARIABLE = "SHOAL_SANDBOX_DIR"
@@ -93,6 +94,8 @@ def _verb(verbs: Any, name: str, text: str) -> argparse.ArgumentParser:
 def run(args: argparse.Namespace) -> int:
     """Run a subcommand. On error, print one line to stderr and return 1."""
     try:
+        if args.sandbox_verb == "up" and (missing := missing_privileges()):
+            raise FailedPrecondition(missing)
         if os.geteuid() != 0:
             print("shoal sandbox needs root: it creates network namespaces", file=sys.stderr)
             return 1
