@@ -1,6 +1,7 @@
-"""Setup for all tests: the file descriptor limit, the event loop policy, logs, and options."""
+"""Setup for all tests: the file descriptor limit, the event loop, logs, options and skips."""
 
 import asyncio
+import functools
 import gc
 import os
 import sys
@@ -9,9 +10,12 @@ from pathlib import Path
 import pytest
 import structlog
 
+from shoal.common.linux.privileges import missing_privileges
 from shoal.supervisor.run import raise_descriptor_limit
 
 pytest_plugins = ["tests.seeds"]
+
+_missing_privileges = functools.cache(missing_privileges)  # it starts a process
 
 
 def pytest_configure() -> None:
@@ -32,6 +36,13 @@ def pytest_configure() -> None:
 def pytest_collection_finish() -> None:
     """Modules and tests stay until the end, so the garbage collector need not search them."""
     gc.freeze()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test with the marker `root`, before its fixtures, if privileges are missing."""
+    if item.get_closest_marker("root") and (missing := _missing_privileges()):
+        pytest.skip(missing)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -151,8 +151,6 @@ async def real_nodes(
     directory: Path, seconds: float = WATCHDOG_SECONDS
 ) -> AsyncIterator[tuple[RealNode, RealNode]]:
     """Provide two nodes, and check that `remove` leaves nothing of them."""
-    if os.getuid() != 0:
-        pytest.skip("needs root for loop devices and mounts")
     try:
         program = find_qemu().storage_daemon
     except FailedPrecondition as error:

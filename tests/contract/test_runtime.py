@@ -36,11 +36,7 @@ from tests.polling import until
 
 __all__ = ["program"]
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups and namespaces"),
-    pytest.mark.timeout(30),
-]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(30)]
 
 Make = Callable[..., tuple[ContainerRequest, Bundle]]
 

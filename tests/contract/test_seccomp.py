@@ -1,6 +1,5 @@
 """The seccomp filter gives the same results under runc and crun as Docker's."""
 
-import os
 import platform
 import socket
 from collections.abc import Awaitable, Callable
@@ -23,7 +22,6 @@ __all__ = ["parent", "program", "rootfs", "runtime"]
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups and namespaces"),
     pytest.mark.skipif(
         platform.machine() != "x86_64", reason=f"{UNSUPPORTED}: the programs are x86 code"
     ),

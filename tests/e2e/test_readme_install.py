@@ -20,7 +20,7 @@ from tests.e2e.ssh_hosts import Laptop, needs_ssh_hosts, ssh_hosts
 from tests.packages import checkout_files
 from tests.tools import tool
 
-pytestmark = [needs_ssh_hosts, pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.release, pytest.mark.timeout(1200)]
 
 INSTALL, CREATE, DEPLOY = SERVER_COMMANDS
 DOMAIN = "shop.example.com"

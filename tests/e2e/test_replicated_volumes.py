@@ -20,7 +20,12 @@ WORKERS = ("w1", "w2")
 PATIENCE = 180
 SLOW_HEARTBEAT = "20s"
 
-pytestmark = [pytest.mark.release, pytest.mark.alone, pytest.mark.timeout(3 * PATIENCE)]
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.release,
+    pytest.mark.alone,
+    pytest.mark.timeout(3 * PATIENCE),
+]
 
 
 class Database:

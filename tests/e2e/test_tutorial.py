@@ -21,7 +21,7 @@ from tests.http_receiver import http_receiver
 from tests.integration.s3_server import KEYS, s3_server
 from tests.tools import tool
 
-pytestmark = [needs_ssh_hosts, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(1200)]
 
 
 def use_authority(terminal: LaptopTerminal, pebble: Pebble, root: Path) -> None:

@@ -1,7 +1,6 @@
 """The app that each kind of host builds, serves and backs up, and the checks that all share."""
 
 import json
-import os
 import platform
 import shutil
 from pathlib import Path
@@ -17,7 +16,6 @@ EMULATED_HOST = [
     pytest.mark.root,
     pytest.mark.release,
     pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="needs Debian's amd64 programs"),
 ]
 DOMAIN = "shop.example.com"

@@ -4,7 +4,6 @@ The node runs in namespaces, because dpkg would take an hour in the emulator. So
 and its kernel stays the same. Each test continues with the node as the previous one left it.
 """
 
-import os
 import re
 import shutil
 from collections.abc import Iterator
@@ -21,12 +20,7 @@ from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.scratch_system import connect, scratch_system
 from tests.tools import tool
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.release,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(1800)]
 
 _GUIDE = (ROOT / "docs/guides/manage-nodes.md").read_text()
 _STEPS = _GUIDE.partition("## Upgrade Debian 12 to 13\n")[2].partition("\n## ")[0]

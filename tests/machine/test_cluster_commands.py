@@ -4,7 +4,6 @@ The hosts run in namespaces, with systemd and sshd. Each test continues with the
 previous one left them.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import pairwise
@@ -20,12 +19,7 @@ from tests.machine.test_package_upgrade import LIVES, NEXT, RUNNING, TOO_FAR, do
 from tests.packages import as_version
 from tests.scratch_system import ScratchSystem, connect, scratch_system
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.machine,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 Hosts = dict[str, ScratchSystem]
 SYSTEMS = {"m1": "bookworm", "m2": "trixie", "m3": "trixie", "w1": "bookworm"}

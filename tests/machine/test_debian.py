@@ -5,7 +5,6 @@ Each test continues with the machine as the previous one left it.
 
 import base64
 import json
-import os
 import platform
 import re
 from collections.abc import Iterator
@@ -26,7 +25,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.machine,
     pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
 ]
 

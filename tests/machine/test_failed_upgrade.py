@@ -3,7 +3,6 @@
 Each test continues with the host as the previous one left it.
 """
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,12 +19,7 @@ from tests.machine.test_released_packages import released_package
 from tests.scratch_system import ScratchSystem, connect, scratch_system
 from tests.upgrade.versions import FOURTH, THIRD
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.machine,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 _INSTALL_NEXT = f"{install(NEXT)} --reinstall"
 _PROBLEM = "The upgrade of Shoal has failed"

@@ -1,6 +1,5 @@
 """A failed upgrade on Debian's own kernel: the host returns, also after a reboot."""
 
-import os
 import platform
 from pathlib import Path
 
@@ -16,7 +15,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.machine,
     pytest.mark.timeout(2 * Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
 ]
 

@@ -1,6 +1,5 @@
 """A bare Debian builds the packages from the wheel, as for a laptop that cannot build them."""
 
-import os
 from pathlib import Path
 
 import pytest
@@ -20,12 +19,7 @@ from tests.laptop import Laptop
 from tests.machine.image import release_root
 from tests.scratch_system import scratch_system
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.machine,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 _MACHINE_CODES = "find {} -name '*.so' -o -name etcd -type f | xargs -n1 od -An -j18 -N1 -tu1"
 # Installing ca-certificates rewrites the bundle that the system got from this machine.

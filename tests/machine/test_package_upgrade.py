@@ -4,7 +4,6 @@ They run in namespaces: three emulated machines would be too slow to keep a lead
 continues with the hosts as the previous one left them.
 """
 
-import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -20,12 +19,7 @@ from tests.machine.image import CHECKOUT, ROOT, first_version_root
 from tests.packages import as_version
 from tests.scratch_system import ScratchSystem, connect, scratch_system
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.machine,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 Hosts = list[ScratchSystem]
 MAJOR, MINOR = series(__version__)

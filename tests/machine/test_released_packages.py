@@ -1,6 +1,5 @@
 """A manager with the Debian package of a release goes to this package, and back."""
 
-import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,14 +14,9 @@ from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.machine.test_package_upgrade import LIVES, RUNNING, install
 from tests.packages import build_native
 from tests.scratch_system import ScratchSystem, connect, scratch_system
-from tests.upgrade.versions import FOURTH, SECOND, THIRD, unpack
+from tests.upgrade.versions import FIFTH, FOURTH, SECOND, THIRD, unpack
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.machine,
-    pytest.mark.timeout(1800),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 _OLD_KEEPALIVED = """
 test ! -e /usr/sbin/keepalived; mkdir /etc/keepalived
@@ -47,7 +41,7 @@ def released_package(commit: str) -> Path:
 def host(package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
     """A manager of 0.2.0 with one task."""
     files = [
-        *map(released_package, (SECOND, THIRD, FOURTH)),
+        *map(released_package, (SECOND, THIRD, FOURTH, FIFTH)),
         ROOT / "build/images/busybox-latest.tar",
     ]
     with scratch_system(release_root("bookworm"), tmp_path / "m1", systemd=True) as system:
@@ -86,7 +80,8 @@ def test_each_release_upgrades_directly_and_returns_one_version_at_a_time(
         check_runs(version)
     assert "downgrade to 0.4.0 first" in laptop.shoal(*upgrade)
     check_runs(__version__)
-    host.run(install("0.4.0"))
-    check_runs("0.4.0")
-    assert "downgrade" not in laptop.shoal(*upgrade)
-    check_runs(__version__)
+    for version in ("0.4.0", "0.5.0"):
+        host.run(install(version))
+        check_runs(version)
+        assert "downgrade" not in laptop.shoal(*upgrade)
+        check_runs(__version__)

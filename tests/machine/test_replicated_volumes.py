@@ -6,7 +6,6 @@ previous one left it.
 """
 
 import json
-import os
 import platform
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -21,7 +20,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.machine,
     pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
 ]
 

@@ -19,7 +19,7 @@ from shoal.model.errors import FailedPrecondition, Internal
 from tests.integration.client.ssh_server import write_program
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 # Like the real program, it fails if its socket is deleted before it listens.
 SLOW_START = """

@@ -20,10 +20,7 @@ from shoal.model.spec.task import (
     SecretReference,
 )
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: mounts a tmpfs"),
-]
+pytestmark = pytest.mark.root
 
 SECRET = SecretReference(
     file=ReferenceFile(name="pw", uid="1000", gid="1001", mode=0o400),

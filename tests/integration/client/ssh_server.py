@@ -15,7 +15,7 @@ from tests.loopback import free_port
 from tests.polling import eventually
 
 needs_sshd = pytest.mark.skipif(
-    os.geteuid() != 0 or not Path("/usr/sbin/sshd").exists(), reason="needs root and sshd"
+    not Path("/usr/sbin/sshd").exists(), reason="needs sshd: ./scripts/install --tests"
 )
 
 

@@ -125,6 +125,7 @@ async def test_client_connects_over_tls_only_with_valid_certificates(
             await use(url, tmp_path / "other")
 
 
+@pytest.mark.root
 @needs_sshd
 async def test_ssh_reaches_shoal_socket_with_one_login(sshd: str, tmp_path: Path) -> None:
     await use(sshd, tmp_path)
@@ -134,6 +135,7 @@ async def test_ssh_reaches_shoal_socket_with_one_login(sshd: str, tmp_path: Path
     assert log.count("Accepted publickey") == 1
 
 
+@pytest.mark.root
 @needs_sshd
 async def test_ssh_errors_explain_remote_host_problem(sshd: str, tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="cannot connect to /run/it's a; b: no such file"):
@@ -170,6 +172,7 @@ async def test_version_mismatch_error_includes_install_hint(
             await check_version(client)
 
 
+@pytest.mark.root
 @needs_sshd
 def test_doctor_runs_on_the_named_host(sshd: str, tmp_path: Path) -> None:
     write_program(tmp_path / "host" / "shoal", 'echo "checked with $*"; exit 1')

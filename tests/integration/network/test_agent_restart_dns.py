@@ -29,11 +29,7 @@ from tests.integration.network.lab import (
 from tests.integration.network.managers import Managers
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 class Agent:

@@ -1,7 +1,6 @@
 """Published ports while their backends change repeatedly."""
 
 import asyncio
-import os
 
 import pytest
 import structlog
@@ -26,11 +25,7 @@ from tests.integration.network.lab import (
     serving,
 )
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 _log = structlog.get_logger(__name__)
 

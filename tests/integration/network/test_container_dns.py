@@ -38,7 +38,7 @@ from tests.integration.network.lan import (
 from tests.integration.supervisor.running import host
 from tests.polling import until
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 VIP = "10.97.1.1"
 HOST_SERVER = f"127.77.{os.getpid() % 250}.{os.getpid() // 250 % 250 + 1}"

@@ -1,7 +1,6 @@
 """Virtual IP rules in a container's namespace: balancing, updates and repair."""
 
 import asyncio
-import os
 import socket
 from collections import Counter
 from collections.abc import Iterator
@@ -30,7 +29,7 @@ from tests.integration.network.lan import (
 )
 from tests.polling import until
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 VIP, OTHER, VIP6 = "10.97.1.1", "10.97.1.2", "fd97::100"
 LOST = {4: "10.97.0.66", 6: "fd97::66"}

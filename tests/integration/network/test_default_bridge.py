@@ -1,6 +1,5 @@
 """How the subnet of the network `bridge` is chosen, with a real kernel."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,11 +9,7 @@ import pytest
 from agent.network.default_bridge import DEFAULT_SUBNET, choose_subnet
 from tests.integration.network.lab import ADDRESSES, OUTSIDE, in_host, namespace
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 def settled(state: Path, *, fresh: bool) -> str:

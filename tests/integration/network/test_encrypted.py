@@ -44,11 +44,7 @@ from tests.integration.network.sniffing import (
 from tests.polling import until
 from tests.tools import UNSUPPORTED
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 VNI, CLEAR_VNI = 4100, 4097
 PREFIX = f"s{os.getpid() % 10000:04d}"

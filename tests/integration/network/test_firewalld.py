@@ -1,7 +1,6 @@
 """With firewalld running: only Shoal's traffic passes, also after a reload."""
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -32,7 +31,6 @@ from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.usefixtures("lab"),
     pytest.mark.skipif(missing() != "", reason=missing()),
 ]

@@ -1,6 +1,5 @@
 """With simulated Docker firewall rules: Shoal's traffic passes, and nothing more."""
 
-import os
 import shutil
 from collections.abc import AsyncIterator
 
@@ -30,7 +29,6 @@ from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.usefixtures("lab"),
     pytest.mark.skipif(shutil.which("iptables") is None, reason="needs iptables"),
 ]

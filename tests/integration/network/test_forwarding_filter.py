@@ -1,7 +1,6 @@
 """Enabling IP forwarding for containers does not make the host a router for its LAN."""
 
 import contextlib
-import os
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -24,7 +23,7 @@ from tests.integration.network.lab import (
     serving,
 )
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 PRIVATE = ("10.97.0.2", "fd97::2")
 """IP addresses of `b` on a second link, shared only with `a`."""

@@ -1,7 +1,6 @@
 """A client that has closed its sending side can wait for a slow response."""
 
 import asyncio
-import os
 import socket
 
 import pytest
@@ -19,7 +18,7 @@ from tests.integration.network.lab import (
 )
 from tests.polling import until
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 
 def seconds_left(host: str) -> list[int]:

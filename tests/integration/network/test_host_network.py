@@ -1,7 +1,6 @@
 """Three hosts, real kernel: the gateway network and published ports."""
 
 import asyncio
-import os
 import re
 import socket
 from pathlib import Path
@@ -31,11 +30,7 @@ from tests.integration.network.lab import (
     set_bridge_filter,
 )
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 @pytest.mark.parametrize("filtered", ["0", "1"])

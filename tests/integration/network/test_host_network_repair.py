@@ -29,11 +29,7 @@ from tests.integration.network.lab import (
 )
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 async def test_restart_keeps_connections_and_rules(networks: Networks) -> None:

@@ -1,17 +1,11 @@
 """Routes that a host reports to the managers, with a real kernel."""
 
-import os
-
 import pytest
 
 from tests.integration.network.lab import ADDRESSES, OUTSIDE, Networks, in_host, running
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 async def test_foreign_route_changes_are_reported(networks: Networks) -> None:

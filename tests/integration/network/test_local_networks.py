@@ -40,11 +40,7 @@ from tests.integration.network.lab import (
 from tests.polling import until
 from tests.tools import UNSUPPORTED
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 
 def made(number: int, **fields: object) -> LocalNetwork:

@@ -39,11 +39,7 @@ from tests.integration.network.mesh_lab import (
 from tests.integration.network.sniffing import packet_socket, sniffing, userspace_programs
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 OWN_PORTS = (2377, 2378, 2384, 7946)
 OPEN_PORTS = (2376, 2385, 9323)

@@ -1,7 +1,6 @@
 """Path selection and the MTU probe, with real WireGuard and nftables."""
 
 import contextlib
-import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -21,11 +20,7 @@ from tests.integration.network.mesh_lab import (
 )
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 _PRINT_OWN_ADDRESSES = """
 from agent.mesh.own_addresses import own_addresses

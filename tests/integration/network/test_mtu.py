@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -37,7 +36,7 @@ from tests.integration.network.lab import (
 from tests.integration.network.managers import Managers
 from tests.polling import until
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,6 @@
 """Heavy packet loss and an MTU hole are measured on real links; a firewall is neither."""
 
 import json
-import os
 import sys
 from contextlib import contextmanager
 
@@ -9,11 +8,7 @@ import pytest
 
 from tests.integration.network.lab import SUBNETS, Networks, in_host
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.release,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.release]
 
 _MEASURE = """
 import asyncio, json, sys

@@ -39,11 +39,7 @@ from tests.integration.network.lab import (
 from tests.polling import until
 from tests.tools import UNSUPPORTED
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 _log = structlog.get_logger(__name__)
 

@@ -1,7 +1,6 @@
 """A reused client port is not routed to the backend that reset its last connection."""
 
 import asyncio
-import os
 import socket
 import struct
 
@@ -19,7 +18,7 @@ from tests.integration.network.lab import (
     serving,
 )
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 PUBLISHED = (ADDRESSES["c"], 8080)
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 import random
 import socket
 from collections.abc import AsyncIterator, Iterator
@@ -34,11 +33,7 @@ from tests.integration.network.managers import Managers
 from tests.integration.network.test_agent_restart_dns import resolve
 from tests.polling import until
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.usefixtures("lab"),
-]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]
 
 RED = NetworkID("red")
 VIPS = {"db": ("10.50.1.1", "fd50::101"), "web": ("10.50.1.2", "fd50::102")}

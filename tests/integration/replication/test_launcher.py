@@ -23,10 +23,7 @@ from shoal.common.linux.process_files import process_file
 from tests.polling import until
 from tests.tools import UNSUPPORTED
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups"),
-]
+pytestmark = pytest.mark.root
 
 _CAP_SYS_RESOURCE = 1 << 24
 _FLAGS, _IO_FLUSHER = 8, 0x180000  # in /proc/PID/stat: PF_MEMALLOC_NOIO and PF_LOCAL_THROTTLE

@@ -29,11 +29,7 @@ from tests.polling import until
 
 __all__ = ["program"]
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups and namespaces"),
-    pytest.mark.timeout(30),
-]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(30)]
 
 # A separate agent process: starts one container, prints a line and waits to be killed.
 AGENT = """

@@ -14,10 +14,7 @@ from shoal.common.linux.mountinfo import mount_points_below
 from shoal.model.errors import InvalidArgument, NotFound
 from tests.containers import make_container, make_record
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for mounts"),
-]
+pytestmark = pytest.mark.root
 
 
 class Bench:

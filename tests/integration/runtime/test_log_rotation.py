@@ -1,7 +1,6 @@
 """Following a real container's log during rotation loses and repeats no lines."""
 
 import asyncio
-import os
 from pathlib import Path
 
 import pytest
@@ -17,11 +16,7 @@ from tests.integration.runtime.test_adoption import Host, host
 
 __all__ = ["host", "program"]
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for cgroups and namespaces"),
-    pytest.mark.timeout(30),
-]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(30)]
 
 SCRIPT = "i=0; while [ $i -lt 6000 ]; do echo $i; i=$((i+1)); done; printf end"
 

@@ -21,10 +21,7 @@ from agent.runtime.oci.rootfs import (
 )
 from shoal.model.errors import InvalidArgument
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for mounts"),
-]
+pytestmark = pytest.mark.root
 
 
 def layers(path: Path, count: int) -> list[Path]:

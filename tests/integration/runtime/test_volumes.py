@@ -17,10 +17,7 @@ from shoal.common.linux.mountinfo import is_mounted
 from shoal.model.errors import InvalidArgument, Unimplemented
 from tests.containers import make_record
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.getuid() != 0, reason="needs root for mounts"),
-]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ No test asks anything real for a reboot: the sockets are stand-ins in a private 
 
 import asyncio
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -23,10 +22,7 @@ from tests.integration.sandbox.test_sandbox import (  # noqa: F401 - fixtures
 )
 from tests.polling import eventually
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
-]
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture

@@ -16,10 +16,7 @@ from shoal.cli.sandbox import lifecycle
 from shoal.cli.sandbox.registry import Registry, machine_lock
 from tests.e2e.mesh_network import ip
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
-]
+pytestmark = pytest.mark.root
 STAND_IN = Path(__file__).with_name("stand_in.py")
 PRIVATE_ADDRESSES = ("192.168.77.2", "10.31.192.2")
 

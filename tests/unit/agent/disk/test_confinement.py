@@ -5,7 +5,6 @@ import gzip
 import io
 import json
 import lzma
-import os
 import subprocess
 import sys
 import tarfile
@@ -16,7 +15,7 @@ import pytest
 from agent.engine.files import copy_program
 from shoal.common.aio.child_processes import isolated_python
 
-pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+pytestmark = pytest.mark.root
 
 COMPRESSORS = {
     "none": bytes,

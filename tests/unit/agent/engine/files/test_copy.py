@@ -54,7 +54,6 @@ def test_mount_points_are_not_changes(tmp_path: Path) -> None:
 
 
 @pytest.mark.root
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root: whiteouts are devices")
 def test_whiteouts_mark_deletions_and_hide_lower_files(tmp_path: Path) -> None:
     upper, top, base = (tmp_path / name for name in ("upper", "top", "base"))
     for directory in (upper / "d", top / "d", base / "d"):

@@ -1,7 +1,6 @@
 """What `shoal doctor` reports about other firewalls, forwarding and encryption."""
 
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -17,8 +16,6 @@ from shoal.common.host.config import HostConfig
 
 def listed(rules: str) -> list[Mapping[str, Any]]:
     """Load rules in a new network namespace; return the kernel's listing."""
-    if os.geteuid() != 0:
-        pytest.skip("needs root")
     done = subprocess.run(
         ["unshare", "--net", "sh", "-ec", "nft -f - && nft -j list ruleset"],
         input=rules.replace("}", "}\n"),

@@ -1,6 +1,5 @@
 """What `shoal doctor` reports about connectivity to other hosts."""
 
-import os
 import subprocess
 import sys
 
@@ -41,7 +40,6 @@ def test_peer_without_handshake_is_reported() -> None:
 
 
 @pytest.mark.root
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_ping_succeeds_on_loopback_and_fails_without_a_reply() -> None:
     assert ping.answers("127.0.0.1", 28)
     assert ping.answers("127.0.0.1", 1500)
