@@ -51,7 +51,6 @@ async def test_service_gets_a_volume_after_its_last_user_has_stopped(shop: AppCl
     assert max(writers) == writers[-1] == 1
 
 
-@pytest.mark.release
 @simulated
 async def test_service_gets_no_volume_whose_last_user_is_rolled_back(shop: AppCluster) -> None:
     await shop.deploy(two_services("b"))

@@ -4,7 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.model.changes import NOTHING
-from shoal.model.spec.task import NetworkAttachmentConfig, RestartPolicy
+from shoal.model.spec.task import (
+    ConfigReference,
+    NetworkAttachmentConfig,
+    RestartPolicy,
+    SecretReference,
+)
 from shoal.model.states import TaskState as S
 from shoal.model.states import UpdateState
 from tests.unit.manager.orchestration.orchestrator.rollouts import Rollout, config, failed_at
@@ -54,6 +59,15 @@ def test_failures_within_max_failure_ratio_are_tolerated() -> None:
     assert rollout.state() is UpdateState.PAUSED
 
 
+def test_failures_of_exactly_max_failure_ratio_are_tolerated() -> None:
+    rollout = Rollout(config(parallelism=0, max_failure_ratio=0.5), replicas=2)
+    rollout.step(0)
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.UPDATING
+    failed_at(rollout, 2, 2)
+    assert rollout.state() is UpdateState.PAUSED
+
+
 def test_failure_action_continue_completes_the_update() -> None:
     rollout = Rollout(
         config(failure_action="continue"), restart=RestartPolicy(condition="none")
@@ -87,6 +101,28 @@ def test_impossible_rollback_pauses_update_with_reason() -> None:
     assert rollout.service.update_status is not None
     assert rollout.service.update_status.message.endswith(
         "; it cannot be rolled back: network net was removed"
+    )
+
+
+@pytest.mark.parametrize(
+    ("references", "missing"),
+    [
+        ({"configs": (ConfigReference(config_id="c1", config_name="site"),)}, "config site"),
+        ({"secrets": (SecretReference(secret_id="k1", secret_name="key"),)}, "secret key"),
+    ],
+)
+def test_rollback_to_a_removed_config_or_secret_pauses_update(references, missing) -> None:
+    rollout = Rollout(config(failure_action="rollback"))
+    rollout.step(0)
+    previous = rollout.service.previous_spec
+    container = replace(previous.task_template.container_spec, **references)
+    template = replace(previous.task_template, container_spec=container)
+    before = replace(previous, task_template=template)
+    rollout.view.put(replace(rollout.service, previous_spec=before))
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.PAUSED
+    assert rollout.service.update_status.message.endswith(
+        f"; it cannot be rolled back: {missing} was removed"
     )
 
 

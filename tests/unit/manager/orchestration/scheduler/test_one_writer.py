@@ -104,6 +104,19 @@ def test_renamed_service_waits_for_the_removed_task(before, after, more):
     hosts.check_starts_after("new", old)
 
 
+@pytest.mark.parametrize("state", [TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING])
+def test_renamed_service_waits_for_a_removed_task_that_may_still_start(state):
+    hosts = SlowHosts()
+    hosts.set("old", volume())
+    hosts.decide()
+    [old] = hosts.wanted("old")
+    hosts.lingering.add(old.id)
+    hosts.report(old, state)
+    hosts.remove("old")
+    hosts.set("new", volume())
+    hosts.check_starts_after("new", old)
+
+
 def test_update_of_a_waiting_service_waits_too_and_misses_no_deadline():
     hosts = SlowHosts()
     hosts.set("old", volume())
