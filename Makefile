@@ -1,4 +1,4 @@
-# One word, one line each. `make setup` once; ./scripts/test runs what CI does.
+# One word, one line each. `make setup` once; ./scripts/test is the short tier of tests.
 .PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard reference cli-reference site check dist
 BIN := .venv/bin
 

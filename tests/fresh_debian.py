@@ -57,16 +57,22 @@ class FreshDebian:
                 os.killpg(shell.pid, signal.SIGINT)
                 shell.wait()
 
+    def replace_clone_with_archive(self) -> None:
+        """Leave what a download of the source has: no history, and a system without git."""
+        self.run("rm -rf .git; apt-get -qq -y purge git")
+
     def print_versions(self) -> None:
         self.run(host_versions.SCRIPT)
 
-    def assert_no_test_was_left_out(self) -> None:
-        """The default tier succeeds even if it skips tests for a missing program."""
+    def assert_no_test_was_left_out(self, *, except_for: str | None = None) -> None:
+        """Outside CI, a run succeeds even if it skips tests for a missing program."""
         reports = sorted((self.checkout / REPORTS).glob("*.xml"))
         assert reports
         for report in reports:
             result = Result(report.stem, 0, 0)
             result.read_report(report)
+            for reason in [r for r in result.skips if except_for and except_for in r]:
+                del result.skips[reason]
             assert result.is_complete, f"{result.title} has skipped tests: {result.skips}"
 
 

@@ -26,6 +26,7 @@ jobs:
         with:
           fetch-depth: 0 # tests run the code of earlier releases
           persist-credentials: false
+      - run: sudo apt-get update && sudo apt-get install -y keepalived restic
       - run: make check
 
   test:
@@ -33,7 +34,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - *checkout
-      - run: .github/in-debian ./scripts/test
+      - run: .github/in-debian .ci/run
 
   release:
     if: &is-release-run github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -46,6 +47,14 @@ jobs:
     steps:
       - *checkout
       - run: .github/in-debian ./scripts/test --release ${{ matrix.part }}
+
+  fresh-seeds: # a search for faults, which no release waits for
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - *checkout
+      - run: .github/in-debian ./scripts/test --release unit simulation faults --fresh-seed "${GITHUB_RUN_NUMBER}0000"
 
   cpu-time:
     if: *is-release-run

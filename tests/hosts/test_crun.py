@@ -22,10 +22,10 @@ echo "default runtime: $runtime"; [ "$runtime" = crun ]
 """
 
 
-def test_end_to_end_tests_pass_with_crun(tmp_path):
+def test_integration_and_end_to_end_tests_pass_with_crun(tmp_path):
     with fresh_debian(DEBIAN_13, tmp_path) as debian:
         debian.run("./scripts/install --tests")
         debian.print_versions()
         debian.run(_WITH_CRUN + _RUNTIME_OF_A_HOST)
-        debian.run(f"{_WITH_CRUN} ./scripts/test --only e2e")
+        debian.run(f"{_WITH_CRUN} ./scripts/test --only integration e2e")
         debian.assert_no_test_was_left_out()

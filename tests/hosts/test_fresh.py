@@ -4,18 +4,24 @@ import pytest
 
 from tests.e2e.manual.readme import MACHINE_COMMANDS
 from tests.fresh_debian import DEBIAN_12, DEBIAN_13, fresh_debian
+from tests.runner.results import REPORTS
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3 * 3600)]
 
 
-@pytest.mark.parametrize("system", [DEBIAN_12, DEBIAN_13])
-def test_quickstart_and_tests_of_the_readme_pass(system, tmp_path):
+@pytest.mark.parametrize(
+    ("system", "source"), [(DEBIAN_12, "clone"), (DEBIAN_13, "clone"), (DEBIAN_13, "archive")]
+)
+def test_quickstart_and_tests_of_the_readme_pass(system, source, tmp_path):
     commands = "".join(f"{line}\n" for line in MACHINE_COMMANDS)
     assert [line.split()[0] for line in MACHINE_COMMANDS] == [
         "./scripts/quickstart",
         "./scripts/test",
     ]
     with fresh_debian(system, tmp_path) as debian:
-        debian.run(f"trap './scripts/quickstart --down' EXIT\n{commands}")
+        if source == "archive":
+            debian.replace_clone_with_archive()
+        debian.run(f"unset CI; trap './scripts/quickstart --down' EXIT\n{commands}")
         debian.print_versions()
-        debian.assert_no_test_was_left_out()
+        assert (debian.checkout / REPORTS / "main-job.xml").exists()
+        debian.assert_no_test_was_left_out(except_for="clone" if source == "archive" else None)

@@ -1,91 +1,111 @@
-"""Run a tier of tests: by default, the main path of every feature, as CI does.
+"""The program behind `scripts/test`."""
 
-Other arguments go to every pytest, for example `-k NAME` or `--seeds 5000`.
-"""
-
-import argparse
-import secrets
+import os
+import re
 import signal
+import subprocess
 import sys
 import time
-from pathlib import Path
+from argparse import Namespace
 
 from tests.runner import plan
 from tests.runner.execution import run_steps
-from tests.runner.results import REPORTS, Result, summarize, write_junit
+from tests.runner.options import parse_options, selected_steps
+from tests.runner.release_record import RecordError, readiness, set_candidate, tested_commit
+from tests.runner.results import REPORTS, summarize, write_junit
+
+_OTHER_TIERS = """
+There are more tests (CONTRIBUTING.md, "Tests"):
+  ./scripts/test --rest      the others that CI runs: every feature, a simulation, an upgrade
+  ./scripts/test --release   every test in its long form, and emulated machines; takes hours"""
+_KEEPS_ALL_TESTS = re.compile(r"-[qsvx]+|--full|--(tb|durations|maxfail|color)=.*")
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser("scripts/test", description=__doc__, allow_abbrev=False)
-    tier = parser.add_mutually_exclusive_group()
-    tier.add_argument(
-        "--check", action="store_true", help="static checks and unit tests; needs no root"
-    )
-    tier.add_argument(
-        "--machines", action="store_true", help="the default tier and the emulated machines"
-    )
-    tier.add_argument(
-        "--only",
-        nargs="+",
-        choices=plan.DEFAULT_PARTS,
-        default=plan.DEFAULT_PARTS,
-        metavar="PART",
-        help=f"these parts of the default tier: {', '.join(plan.DEFAULT_PARTS)}",
-    )
-    tier.add_argument(
-        "--release",
-        nargs="*",
-        choices=plan.PARTS,
-        metavar="PART",
-        help=f"every test, with fresh seeds; or these parts: {', '.join(plan.PARTS)}",
-    )
-    parser.add_argument(
-        "--fresh-seed", type=int, metavar="N", help="repeat the seeds of a --release run"
-    )
-    parser.add_argument(
-        "-m", dest="markers", action="append", default=[], help="only tests with these markers"
-    )
-    parser.add_argument(
-        "--junitxml", "--junit-xml", type=Path, metavar="FILE", help="one report of all steps"
-    )
-    return parser
+def main(options: Namespace) -> bool:
+    """Run the tests that this machine can run, and return whether the run succeeded."""
+    steps = selected_steps(options)
+    commit = _commit_to_record(options) if options.release is not None else None
+    if commit:
+        steps = _recorded(steps, commit, options)
+    left_out = [step for step in steps if options.missing and step.needs_sandbox]
+    steps = [step for step in steps if step not in left_out]
+    if not (options.check or options.missing):
+        _install(steps, options)
+    succeeded = _run(steps, options, _left_out(left_out, options)) and not left_out
+    if commit and succeeded:
+        print(readiness(plan.files_of(plan.release_tier())))
+    elif commit:
+        print("Fix what failed, commit, and go on with `./scripts/test --release --resume`.")
+    elif options.is_short:
+        print(_OTHER_TIERS)
+    return succeeded
 
 
-def main() -> int:
-    parser = _parser()
-    options, arguments = parser.parse_known_args()
-    seeds = ""
-    if options.release is not None:
-        seed = secrets.randbelow(10**9) if options.fresh_seed is None else options.fresh_seed
-        steps = plan.release_tier(options.release, seed)
-        seeds = f"Fresh seeds start at {seed}. To repeat them, add --fresh-seed {seed}.\n"
-    elif options.fresh_seed is not None:
-        parser.error("--fresh-seed needs --release")
-    elif options.check:
-        steps = plan.check_tier()
+def _commit_to_record(options: Namespace) -> str | None:
+    arguments = [*options.arguments, *os.environ.get("PYTEST_ADDOPTS", "").split()]
+    if options.fresh_seed is not None:
+        reason = "fresh seeds only search for faults"
+    elif options.markers or not all(map(_KEEPS_ALL_TESTS.fullmatch, arguments)):
+        reason = "the arguments for pytest may leave out tests"
+    elif commit := tested_commit():
+        return commit
     else:
-        steps = plan.default_tier(
-            options.only, machines=options.machines, full="--full" in arguments
-        )
-    print(seeds, end="")
+        reason = "it needs a git clone in which all changes are committed"
+    if options.resume or options.candidate:
+        raise RecordError(f"this run cannot count for a release: {reason}")
+    print(f"This run does not count for a release: {reason}.")
+    return None
+
+
+def _recorded(steps: list[plan.Step], commit: str, options: Namespace) -> list[plan.Step]:
+    record = set_candidate(options.candidate)
+    passed = record.passed_files() if options.resume else set()
+    REPORTS.mkdir(parents=True, exist_ok=True)
+    ignored = REPORTS / "passed-files.args"
+    ignored.write_text("".join(f"--ignore={file}\n" for file in sorted(passed)))
+    return [
+        step.refined([f"--record-at={commit}", f"@{ignored}"])
+        for step in steps
+        if not step.is_pytest or plan.files_of([step]) - passed
+    ]
+
+
+def _install(steps: list[plan.Step], options: Namespace) -> None:
+    needs_all = not options.is_short and any(step.needs_sandbox for step in steps)
+    command = ["scripts/install", "--quiet", "--tests" if needs_all else "--short-tests"]
+    if code := subprocess.call(command):
+        sys.exit(code)
+
+
+def _left_out(steps: list[plan.Step], options: Namespace) -> str:
+    if not options.missing or not (steps or options.is_short):
+        return ""
+    parts = ", ".join(dict.fromkeys(step.part for step in steps))
+    what = parts or "the main job on real daemons, and the unit tests that need root"
+    return f"Left out: {what}.\n{options.missing}"
+
+
+def _run(steps: list[plan.Step], options: Namespace, left_out: str) -> bool:
     began = time.monotonic()
-    results = _run([step.refined(arguments, options.markers) for step in steps])
+    results = run_steps(steps, REPORTS, sys.stdout)
     if options.junitxml:
         write_junit(results, options.junitxml)
+    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
     table, succeeded = summarize(
-        results, time.monotonic() - began, must_be_complete=options.release is not None
+        results,
+        time.monotonic() - began,
+        must_be_complete=is_ci or options.release is not None,
+        left_out=left_out,
     )
-    print(f"\n=== summary\n{seeds}{table}")
-    return 0 if succeeded else 1
+    print(f"\n=== summary\n{table}")
+    return succeeded
 
 
-def _run(steps: list[plan.Step]) -> list[Result]:
-    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.default_int_handler)
-    try:
-        return run_steps(steps, REPORTS, sys.stdout)
-    except KeyboardInterrupt:
-        sys.exit(130)
-
-
-sys.exit(main())
+for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+    signal.signal(number, signal.default_int_handler)
+try:
+    sys.exit(0 if main(parse_options(sys.argv[1:])) else 1)
+except RecordError as error:
+    sys.exit(f"test: {error}")
+except KeyboardInterrupt:
+    sys.exit(130)

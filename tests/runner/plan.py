@@ -4,6 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+MAIN_JOB = ("tutorial", "cluster", "ingress", "network", "access", "canary")
+"""The files of `tests/e2e` in the short tier. A file joins only when another leaves."""
+
 
 @dataclass(frozen=True)
 class Step:
@@ -24,6 +27,10 @@ class Step:
     @property
     def is_pytest(self) -> bool:
         return self.command[0] == "pytest"
+
+    @property
+    def needs_sandbox(self) -> bool:
+        return self.part not in ("static", "unit", "simulation")
 
     def refined(self, arguments: Sequence[str] = (), markers: Sequence[str] = ()) -> "Step":
         """Add arguments and markers, if this step runs pytest."""
@@ -50,7 +57,18 @@ def _parallel(step: Step, *, workers: int) -> Step:
 
 
 def _alone(step: Step) -> Step:
-    return replace(step.refined(markers=["alone"]), title=f"{step.title} alone")
+    return replace(
+        step.refined(markers=["alone"]), title=f"{step.title} alone", runs_alone=True
+    )
+
+
+def _side_by_side(e2e: Step, *, workers: int) -> tuple[Step, Step]:
+    """One process has all tests of the shared cluster, which therefore starts only once."""
+    shared = e2e.refined(markers=["not alone", "shared_cluster"])
+    return (
+        replace(shared, title=f"{e2e.title} cluster", in_background=True),
+        _parallel(e2e, workers=workers).refined(markers=["not shared_cluster"]),
+    )
 
 
 def _host(file: Path) -> Step:
@@ -75,9 +93,9 @@ _UNIT = _pytest(
 _SIMULATION = _pytest("simulation", "-nauto", "--maxschedchunk=2", "--timeout=1200")
 _INTEGRATION = _pytest("integration", folders=["contract", "integration"])
 _E2E = _pytest("e2e")
-_SERIAL = tuple(
-    replace(step, runs_alone=True)
-    for step in (_alone(_INTEGRATION), _alone(_E2E), _pytest("upgrade"), _pytest("faults"))
+_SERIAL = (
+    *map(_alone, (_INTEGRATION, _E2E)),
+    *(replace(_pytest(part), runs_alone=True) for part in ("upgrade", "faults")),
 )
 _MACHINE = _pytest("machine", "--full")
 _RELEASE = (
@@ -86,39 +104,62 @@ _RELEASE = (
     *(*_SERIAL, _MACHINE),
     *map(_host, sorted((Path(__file__).parents[1] / "hosts").glob("test_*.py"))),
 )
-_DEFAULT = (
+_CI = (
     *(*_STATIC, _UNIT),
-    # One process has all tests of the shared cluster, which therefore starts only once.
-    replace(
-        _E2E.refined(markers=["not alone", "shared_cluster"]),
-        title="e2e shared cluster",
-        in_background=True,
-    ),
-    _parallel(_E2E, workers=2).refined(markers=["not shared_cluster"]),
+    *_side_by_side(_E2E, workers=2),
     _parallel(_INTEGRATION, workers=2),
     # The serial steps mostly wait, and the simulation's time is virtual.
     replace(_SIMULATION, in_background=True, has_low_priority=True),
     *_SERIAL,
 )
+_MAIN_FILES = [f"e2e/test_{name}.py" for name in MAIN_JOB]
+_MAIN = replace(_pytest("e2e", folders=_MAIN_FILES), title="main job")
+_SHORT = (*_STATIC, _UNIT, *_side_by_side(_MAIN, workers=0), _alone(_MAIN))
 PARTS = tuple(dict.fromkeys(step.part for step in _RELEASE))
-DEFAULT_PARTS = tuple(dict.fromkeys(step.part for step in _DEFAULT))
+CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
 
 
 def check_tier() -> list[Step]:
-    return [step.refined(markers=["not root"]) for step in default_tier(["static", "unit"])]
+    return [step.refined(markers=["not root"]) for step in ci_tier(["static", "unit"])]
 
 
-def default_tier(
-    parts: Sequence[str] = DEFAULT_PARTS, *, machines: bool = False, full: bool = False
+def short_tier() -> list[Step]:
+    return [step.refined(markers=["not release"]) for step in _SHORT]
+
+
+def rest_tier(*, full: bool = False) -> list[Step]:
+    """Return the tests of CI that the short tier lacks."""
+    ignored = [f"--ignore=tests/{file}" for file in _MAIN_FILES]
+    return [
+        step.refined(ignored) if step.part == "e2e" else step
+        for step in ci_tier(full=full)
+        if step.part not in ("static", "unit")
+    ]
+
+
+def ci_tier(
+    parts: Sequence[str] = CI_PARTS, *, machines: bool = False, full: bool = False
 ) -> list[Step]:
     steps = [
         step.refined(["--full"]) if full else step.refined(markers=["not release"])
-        for step in _DEFAULT
+        for step in _CI
         if step.part in parts
     ]
     return [*steps, _MACHINE] if machines else steps
 
 
-def release_tier(parts: Sequence[str], fresh_seed: int) -> list[Step]:
-    arguments = ["--full", f"--fresh-seed={fresh_seed}"]
+def release_tier(parts: Sequence[str] = (), fresh_seed: int | None = None) -> list[Step]:
+    arguments = ["--full", "-ptests.runner.release_plugin"]
+    if fresh_seed is not None:
+        arguments.append(f"--fresh-seed={fresh_seed}")
     return [step.refined(arguments) for step in _RELEASE if step.part in (parts or PARTS)]
+
+
+def files_of(steps: Sequence[Step]) -> set[str]:
+    """Return the test files in the paths that these steps give to pytest."""
+    paths = {Path(word) for step in steps for word in step.command if word.startswith("tests/")}
+    return {
+        str(file)
+        for path in paths
+        for file in ([path] if path.is_file() else path.rglob("test_*.py"))
+    }

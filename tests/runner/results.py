@@ -52,9 +52,9 @@ class Result:
 
 
 def summarize(
-    results: Sequence[Result], seconds: float, *, must_be_complete: bool
+    results: Sequence[Result], seconds: float, *, must_be_complete: bool, left_out: str = ""
 ) -> tuple[str, bool]:
-    """Return the table, and whether the run succeeded."""
+    """Return the table, and whether the run succeeded. `left_out` names missing steps."""
     counts = [result.passed for result in results if result.passed is not None]
     total = Result(
         "total",
@@ -63,15 +63,19 @@ def summarize(
         sum(counts) if counts else None,
         skips=sum((result.skips for result in results), Counter()),
     )
+    if left_out:
+        total.skips[left_out] += 1
     lines = []
     for result in results:
         lines.append(_row(result))
         lines += [f"    FAILED {test}" for test in result.failures]
         lines += [f"    {n} skipped: {reason}" for reason, n in result.skips.most_common()]
     lines.append(_row(total))
+    lines += left_out.splitlines()
     is_incomplete = total.verdict() == "INCOMPLETE"
     if is_incomplete:
         lines.append("Some tests did not run. Provide what they need, and run them again.")
+        lines.append("In CI and in the release tier, that is a failure.")
     is_empty = bool(counts) and sum(result.is_empty for result in results) == len(counts)
     if is_empty:
         lines.append("No test of this tier matches. `scripts/test --release` has all tests.")

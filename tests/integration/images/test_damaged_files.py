@@ -79,7 +79,7 @@ async def test_every_file_of_the_store_has_a_row(host):
 
 
 def cases():
-    """The default tier has one way for each kind."""
+    """CI has one way for each kind."""
     for number, kind in enumerate(IMAGE_FILES):
         for place, way in enumerate(WAYS):
             is_default = place == number % len(WAYS)

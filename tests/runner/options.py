@@ -1,0 +1,89 @@
+"""Run a tier of tests: by default the static checks, the unit tests and the main job.
+
+Other arguments go to every pytest, for example `-k NAME` or `--seeds 5000`. Those that select
+tests or seeds apply to all tests of CI, unless a tier is given.
+"""
+
+import argparse
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.runner import plan
+
+_SELECTING = ("-k", "--full", "--seed", "--lf", "--last-failed")
+
+
+def parse_options(words: Sequence[str]) -> argparse.Namespace:
+    """Return the options, with those for pytest as `arguments`."""
+    parser = _parser()
+    options, arguments = parser.parse_known_args(words)
+    options.arguments = arguments
+    if options.release is None:
+        if options.fresh_seed is not None or options.resume or options.candidate:
+            parser.error("--fresh-seed, --resume and --candidate need --release")
+    elif options.fresh_seed is not None and options.resume:
+        parser.error("--fresh-seed searches for faults, and has no results to --resume")
+    has_tier = options.check or options.rest or options.machines or options.only
+    selects = options.markers or any(word.startswith(_SELECTING) for word in arguments)
+    options.is_short = not (has_tier or selects or options.release is not None)
+    return options
+
+
+def selected_steps(options: argparse.Namespace) -> list[plan.Step]:
+    full = "--full" in options.arguments
+    if options.release is not None:
+        steps = plan.release_tier(options.release, options.fresh_seed)
+    elif options.check or (options.is_short and options.missing):
+        steps = plan.check_tier()
+    elif options.is_short:
+        steps = plan.short_tier()
+    elif options.rest:
+        steps = plan.rest_tier(full=full)
+    else:
+        parts = options.only or plan.CI_PARTS
+        steps = plan.ci_tier(parts, machines=options.machines, full=full)
+    return [step.refined(options.arguments, options.markers) for step in steps]
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser("scripts/test", description=__doc__, allow_abbrev=False)
+    tier = parser.add_mutually_exclusive_group()
+    tier.add_argument(
+        "--check", action="store_true", help="static checks and unit tests; needs no root"
+    )
+    tier.add_argument("--rest", action="store_true", help="the other tests that CI runs")
+    tier.add_argument(
+        "--machines", action="store_true", help="all tests of CI, and the emulated machines"
+    )
+    tier.add_argument(
+        "--only",
+        nargs="+",
+        choices=plan.CI_PARTS,
+        metavar="PART",
+        help=f"these parts of the tests of CI: {', '.join(plan.CI_PARTS)}",
+    )
+    tier.add_argument(
+        "--release",
+        nargs="*",
+        choices=plan.PARTS,
+        metavar="PART",
+        help=f"every test in its long form; or these parts: {', '.join(plan.PARTS)}",
+    )
+    release = parser.add_argument_group("with --release")
+    release.add_argument(
+        "--resume", action="store_true", help="leave out files that passed since the candidate"
+    )
+    release.add_argument(
+        "--candidate", metavar="COMMIT", help="count only passes at or after this commit"
+    )
+    release.add_argument(
+        "--fresh-seed", type=int, metavar="N", help="search for faults with the seeds from N on"
+    )
+    parser.add_argument(
+        "-m", dest="markers", action="append", default=[], help="only tests with these markers"
+    )
+    parser.add_argument(
+        "--junitxml", "--junit-xml", type=Path, metavar="FILE", help="one report of all steps"
+    )
+    parser.add_argument("--missing", default="", help=argparse.SUPPRESS)  # scripts/preflight's
+    return parser
