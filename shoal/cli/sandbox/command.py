@@ -93,6 +93,8 @@ def _verb(verbs: Any, name: str, text: str) -> argparse.ArgumentParser:
 
 def run(args: argparse.Namespace) -> int:
     """Run a subcommand. On error, print one line to stderr and return 1."""
+    # After `su`, PATH lacks the directories of nft and runc.
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin"
     try:
         if args.sandbox_verb == "up" and (missing := missing_privileges()):
             raise FailedPrecondition(missing)

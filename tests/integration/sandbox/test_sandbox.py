@@ -324,3 +324,10 @@ def test_a_directory_that_is_too_long_is_refused(sandbox: Sandbox, directory: Pa
     refused = far.call("up", "--bare", "--managers", "1", "--workers", "0")
     assert refused.returncode == 1
     assert "bytes too long for the sockets of its hosts" in refused.stderr
+
+
+def test_sandbox_starts_and_is_removed_without_sbin_in_path(sandbox: Sandbox) -> None:
+    sandbox.environment["PATH"] = "/usr/bin:/bin"
+    sandbox.run("up", "--bare", "--managers", "1", "--workers", "0")
+    sandbox.run("down")
+    assert traces(sandbox) == []
