@@ -67,3 +67,13 @@ def test_preflight_names_an_unusable_kernel_file_system(restriction, expected):
 
 def test_preflight_refuses_a_user_namespace_with_only_root():
     assert "no user but root" in refusal("unshare", "--map-root-user", PREFLIGHT)
+
+
+def test_preflight_asks_for_a_volume_on_overlayfs(tmp_path):
+    script = """
+    cd "$1"; mkdir first second merged
+    mount -t overlay -o lowerdir=first:second none merged
+    SHOAL_SANDBOX_DIR=$1/merged/new "$0"
+    """
+    output = refusal("unshare", "--mount", "sh", "-ec", script, PREFLIGHT, tmp_path)
+    assert f"docker run -v {tmp_path}/merged/new" in output
