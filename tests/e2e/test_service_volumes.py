@@ -11,6 +11,7 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
+from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -165,7 +166,8 @@ def test_stale_volume_is_not_reused_after_node_loss_or_restore(
     assert "Restored volume books on m1" in run("volume", "restore", "books", archive)
     assert inside(pair, "m1", "books", "cat /v/n; echo new >/v/n") == "old"
     start_empty = "docker service update --label-add shoal.volumes.abandon=w1 vault_db"
-    eventually(lambda: shoal(pair, "m1", "status", status=1), lambda text: start_empty in text)
+    await_problem(pair, start_empty)
+    assert start_empty in shoal(pair, "m1", "status", status=1)
     docker(*start_empty.split()[1:], "--detach")
     assert inside(pair, "m1", "vault_db", "ls /anonymous") == ""
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
+from tests.e2e.diagnoses import await_problem
 from tests.fuse import rclone_mount
 from tests.polling import eventually
 
@@ -87,10 +88,10 @@ def test_containers_wait_for_their_share_and_never_write_under_it(
 
     node.sandbox("start", "m1")
     await_waiting(node, nas)
-    status = eventually(
-        lambda: shoal(node, "m1", "status", status=1),
-        lambda text: f"a_web is down: it waits for share {nas}" in text,
-    )
+    problem = f"a_web is down: it waits for share {nas}"
+    await_problem(node, problem)
+    status = shoal(node, "m1", "status", status=1)
+    assert problem in status
     assert f"{nas}/new/app would get the local disk" in " ".join(status.split())
     plan = shoal(node, "m1", "deploy", "--name=a", f"-f{file}", "--dry-run")
     assert f"is in the share {nas}, which is not mounted on m1" in plan

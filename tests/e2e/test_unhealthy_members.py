@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.e2e.cluster import Cluster, container_of
+from tests.e2e.diagnoses import await_problem
 from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.polling import eventually
 
@@ -63,6 +64,7 @@ def test_pair_survives_a_lost_quorum_and_a_bad_update(pair):
         cluster.docker("m1", "exec", container, "touch", "/tmp/sick")
     await_visitors()
     assert cluster.docker("m1", "exec", first["kv1"], "wget", "-qO-", "kv2") == "kv2"
+    await_problem(cluster, "Member pair_kv2 is unhealthy")
     status = pair.run(*cluster.shoal, "status")
     assert status.returncode == 1
     assert "Member pair_kv2 is unhealthy" in status.stdout

@@ -1,6 +1,7 @@
 """Galera heals a lost quorum by itself, but only if its members keep running."""
 
 from tests.e2e.database_images import import_galera
+from tests.e2e.diagnoses import await_problem
 from tests.e2e.examples.clustered import ClusteredScenario
 from tests.e2e.examples.clustered_images import CLIENTS
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
@@ -22,6 +23,7 @@ class Galera(ClusteredScenario):
         with example.network_cut("w1", "w2"):
             for node in example.cluster.hosts:
                 eventually(lambda n=node: self._unhealthy_on(n), bool, PATIENCE, 0.5)
+            await_problem(example.cluster, "It keeps running, because")
             status = example.run(*example.cluster.shoal, "status")
             example.log(status.stdout)
             assert status.returncode == 1
