@@ -40,6 +40,13 @@ def test_short_tier_and_rest_run_each_test_of_ci_once(monkeypatch):
     assert selections([*short_tier(), *rest_tier()]) == selections(ci_tier())
 
 
+def test_pytest_enters_every_folder_with_tests(pytestconfig):
+    files = [path.relative_to(ROOT) for path in (ROOT / "tests").rglob("test_*.py")]
+    folders = {folder for file in files for folder in file.parents if folder.name}
+    patterns = pytestconfig.getini("norecursedirs")
+    assert [folder for folder in folders if any(map(folder.match, patterns))] == []
+
+
 def test_release_tier_has_fresh_seeds_only_on_request():
     assert not [w for step in release_tier() for w in step.command if "fresh-seed" in w]
     assert "--fresh-seed=7" in release_tier(["simulation"], 7)[0].command

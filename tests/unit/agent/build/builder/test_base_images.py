@@ -29,7 +29,7 @@ class _Store:
     def acquire(self, image_id: str, owner: str) -> None:
         """Keep nothing."""
 
-    async def pull(self, name: str, *_: Any) -> Image:
+    async def pull(self, name: str, *_: Any, verify: bool) -> Image:
         self.pulled.append(name)
         return self.image
 
