@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -29,11 +30,13 @@ def main(options: Namespace) -> bool:
         steps = _recorded(steps, commit, options)
     left_out = [step for step in steps if options.missing and step.needs_sandbox]
     steps = [step for step in steps if step not in left_out]
-    if not (options.check or options.missing):
+    if not options.check and os.geteuid() == 0 and shutil.which("apt-get"):
         _install(steps, options)
     succeeded = _run(steps, options, _left_out(left_out, options)) and not left_out
     if commit and succeeded:
-        print(readiness(plan.files_of(plan.release_tier())))
+        is_checked = any(step.part == "static" for step in steps)
+        files = plan.files_of(plan.release_tier())
+        print(readiness(files, has_passed_static_checks=is_checked))
     elif commit:
         print("Fix what failed, commit, and go on with `./scripts/test --release --resume`.")
     elif options.is_short:

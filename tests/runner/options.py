@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.runner import plan
 
-_SELECTING = ("-k", "--full", "--seed", "--lf", "--last-failed")
+_SELECTING = ("-k", "--full", "--seed", "--lf", "--last-failed", "--rewrite-manual")
 
 
 def parse_options(words: Sequence[str]) -> argparse.Namespace:

@@ -4,6 +4,7 @@ The record is committed, so that a run can go on later or on another machine. It
 `candidate VERSION COMMIT`, and each other line is `FILE SECONDS COMMIT`.
 """
 
+import re
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -38,7 +39,7 @@ class Record:
     def passed_files(self) -> set[str]:
         """Return the files that passed at or after the candidate, and are unchanged since."""
         changed = {
-            commit: _git("diff", "--name-only", commit).stdout.splitlines()
+            commit: _changed_since(commit)
             for commit in {found.commit for found in self.passes.values()}
             if _is_ancestor(self.candidate, commit) and _is_ancestor(commit, "HEAD")
         }
@@ -91,18 +92,28 @@ def tested_commit() -> str | None:
     return None if status.returncode or status.stdout else _commit("HEAD")
 
 
-def readiness(files: set[str]) -> str:
-    """Say whether all of these test files have passed, and name some that have not."""
+def readiness(files: set[str], *, has_passed_static_checks: bool) -> str:
+    """Say whether all of these test files have passed, and how to go on."""
     record = read_record()
-    left = sorted(files - record.passed_files())
-    count = f"{len(files) - len(left)} of {len(files)} test files"
-    state = f"{count} have passed at or after {record.candidate}. Commit {RECORD}."
-    if not left:
+    left = files - record.passed_files()
+    age = _git("rev-list", "--count", f"{record.candidate}..HEAD").stdout.strip()
+    state = (
+        f"{len(files - left)} of {len(files)} test files have passed at or after the candidate"
+        f" {record.candidate} ({age} commits ago). Commit {RECORD}."
+    )
+    if has_passed_static_checks and not left:
         return f"The release is ready: {state}"
     return (
         f"The release is not ready: {state}\n"
-        f"`./scripts/test --release --resume` runs the others, such as {left[0]}."
+        "`./scripts/test --release --resume` runs the static checks and the other files."
     )
+
+
+def _changed_since(commit: str) -> set[str]:
+    """Return the files that were edited, or that got another seed."""
+    seeds = _git("diff", "--no-color", commit, "--", str(FAILED_SEEDS)).stdout
+    edited = _git("diff", "--name-only", commit).stdout.splitlines()
+    return {*edited, *re.findall(r"^\+(\S+?)::", seeds, re.MULTILINE)}
 
 
 def _commit(revision: str) -> str:

@@ -13,6 +13,7 @@ from tests.runner import plan, release_record
 from tests.runner.options import parse_options, selected_steps
 from tests.runner.release_record import RECORD, Pass, Record, RecordError, read_record
 from tests.runner.results import summarize
+from tests.tools import tool
 
 ROOT = Path(__file__).parents[3]
 PASSES = "def test_a(): pass\n"
@@ -30,6 +31,7 @@ def commit(files):
 @pytest.fixture
 def first(tmp_path, monkeypatch):
     """The first commit of a project in the working directory."""
+    tool("git")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT), prepend=os.pathsep)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
@@ -58,7 +60,10 @@ def test_release_resumes_after_a_kill_and_a_fix(first):
     assert read_record().passed_files() == {"tests/upgrade/test_1.py"}
     fix = commit({"tests/upgrade/test_2.py": PASSES})
     code, output = run("--release", "upgrade", "--resume")
-    assert (code, "The release is ready: 2 of 2" in output) == (0, True), output
+    assert (code, "not ready: 2 of 2" in output) == (0, True), output  # no static checks
+    files = set(read_record().passes)
+    assert "is ready" in release_record.readiness(files, has_passed_static_checks=True)
+    assert "not ready" in release_record.readiness({"other"}, has_passed_static_checks=True)
     assert [found.commit for found in read_record().passes.values()] == [candidate, fix]
 
 
@@ -90,6 +95,8 @@ def test_pass_counts_from_the_candidate_on_until_its_file_changes(first):
     }
     record = Record(candidate, {file: Pass(1, found) for file, found in commits.items()})
     assert record.passed_files() == {"at", "after"}
+    commit({"tests/failed_seeds.txt": "at::test_a 7"})
+    assert record.passed_files() == {"after"}
     with pytest.raises(RecordError, match="not in the history"):
         release_record.set_candidate("absent")
 
