@@ -14,14 +14,14 @@ import pytest
 from shoal.cli.sandbox.mounts import detach_below
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
-from tests.tools import tool
+from tests.tools import UNSUPPORTED, tool
 
 pytestmark = [
     pytest.mark.release,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE"),
+    pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}: no FUSE"),
 ]
 
 BINDERS = [f"binder{number}" for number in range(4)]  # one per runtime slot

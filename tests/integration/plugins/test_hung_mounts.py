@@ -19,10 +19,13 @@ from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import InvalidArgument
 from tests.containers import make_container, make_plugins, make_record
 from tests.fuse import fuse_without_server
+from tests.tools import UNSUPPORTED
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.skipif(not Path("/dev/loop-control").exists(), reason="needs loop devices"),
+    pytest.mark.skipif(
+        not Path("/dev/loop-control").exists(), reason=f"{UNSUPPORTED}: no loop devices"
+    ),
 ]
 
 RECORD = make_record(
@@ -50,7 +53,7 @@ def frozen(tmp_path: Path) -> Iterator[Path]:
 @pytest.fixture
 def unanswered(tmp_path: Path) -> Iterator[Path]:
     if not Path("/dev/fuse").exists():
-        pytest.skip("needs FUSE")
+        pytest.skip(f"{UNSUPPORTED}: no FUSE")
     (directory := tmp_path / "fuse").mkdir()
     with fuse_without_server(directory):
         yield directory

@@ -31,6 +31,7 @@ from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
 from tests.containers import make_plugins
 from tests.fuse import fuse_without_server
+from tests.tools import UNSUPPORTED
 
 pytestmark = pytest.mark.root
 
@@ -207,7 +208,7 @@ def mount_dead_fuse(directory: Path) -> None:
     fuse_without_server(directory).close()
 
 
-@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}: no FUSE")
 async def test_directory_under_dead_mount_is_not_used_as_volume(nas: Scripted) -> None:
     """A reference-counting plugin does not notice that its FUSE server exited."""
     mount_dead_fuse(nas.directory / "data")
@@ -218,7 +219,7 @@ async def test_directory_under_dead_mount_is_not_used_as_volume(nas: Scripted) -
             await plugins.mounts.mount("b", nas.bind)
 
 
-@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason=f"{UNSUPPORTED}: no FUSE")
 async def test_a_sandbox_does_not_touch_a_dead_mount(nas: Scripted) -> None:
     [host] = SandboxPlan(
         name="dead", subnet=1, managers=1, workers=0, uplink=False, base=nas.directory
