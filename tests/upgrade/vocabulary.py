@@ -71,7 +71,8 @@ def scripts() -> Words:
     found: Words = {"make": dict.fromkeys(re.findall(r"(?m)^([\w-]+):", _text("Makefile")))}
     for script in sorted((ROOT / "scripts").iterdir()):
         if script.is_file():
-            taken = re.findall(r"(?m)^\s*(?:-h \| )?(--[\w-]+)\)", script.read_text())
+            cases = re.findall(r"(?m)^\s*((?:-[\w-]+ \| )*--[\w-]+)\)", script.read_text())
+            taken = re.findall(r"--[\w-]+", " ".join(cases))
             found[script.name] = dict.fromkeys(taken)
     return found | {"bench": dict.fromkeys(_measures())}
 
