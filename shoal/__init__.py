@@ -4,7 +4,7 @@ import os
 import sys
 from types import TracebackType
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
@@ -31,4 +31,7 @@ if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts 
 if sys.argv[:1] == ["-c"] and sys.argv[-2:] == ["agent.__main__", "manager.__main__"]:
     from shoal import upgrade_check
 
-    upgrade_check.accept_moved_modules(sys.argv[1:-2])
+    # Only Shoal's own modules can have moved. A supervisor of 0.5.0 also lists `queue`.
+    _PACKAGES = ("shoal.", "manager.", "agent.", "proto.")
+    _own_modules = [name for name in sys.argv[1:-2] if name.startswith(_PACKAGES)]
+    upgrade_check.accept_moved_modules(_own_modules)

@@ -13,7 +13,7 @@ from shoal.cli.cluster.upgrade_plan import check_command, check_refusal, downgra
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, THIS_RELEASE
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import OLDEST_VERSION, Format, Release, compatible_version
+from shoal.model.releases import OLDEST_VERSION, Format, Release, compatible_version, series
 from tests.e2e.cluster import ROOT
 from tests.integration.client.ssh_server import write_program
 from tests.upgrade.versions import RELEASES, TODAY, Version, since_second
@@ -26,7 +26,10 @@ class Host:
         self._number, self._shoal = version.number, state / "shoal"
         script = ROOT / "tests/upgrade/host_check.py"
         write_program(self._shoal, f'exec "{version.python}" "{script}" "{state}" "$@"')
-        (state / "release.json").write_text(json.dumps({"version": version.number}))
+        last_start = {"version": version.number}
+        if series(version.number) >= (0, 4):  # earlier supervisors do not write this field
+            last_start["oldest"] = OLDEST_VERSION
+        (state / "release.json").write_text(json.dumps(last_start))
         (state / "host.toml").touch()
 
     def shoal(self, *words: str) -> subprocess.CompletedProcess[str]:
@@ -130,8 +133,8 @@ def test_manager_of_a_release_admits_this_version_if_it_reads_the_store(release)
 
 
 @pytest.mark.release
-def test_later_release_says_which_managers_admit_it(second, third, fourth) -> None:
-    managers = (second, third, fourth, TODAY)
+def test_later_release_says_which_managers_admit_it(second, third, fourth, fifth) -> None:
+    managers = (second, third, fourth, fifth, TODAY)
     for oldest in managers[1:]:
         later = Release("0.9.0", oldest.number)
         admitting = [manager for manager in managers if not admission_refusal(manager, later)]

@@ -83,6 +83,24 @@ SINCE_FOURTH = (
 )
 """The same for version 0.4.0, with what it writes into backups and into its own configs."""
 
+SINCE_FIFTH = (
+    "agent.volumes.written_files:Content",
+    "manager.membership.integrity.repair:_Record",
+    "shoal.common.host.spare_copies:_Spare",
+    "shoal.model.api.host_problems:HostProblem",
+    "shoal.model.assignment:Stamp",
+    "shoal.model.node_identity:Machine",
+)
+"""The same for version 0.5.0. The sealed logins of a git source are a mapping, not a struct."""
+
+ADDED_IN = {
+    (0, 1): FILES,
+    (0, 2): SINCE_SECOND,
+    (0, 3): SINCE_THIRD,
+    (0, 4): SINCE_FOURTH,
+    (0, 5): SINCE_FIFTH,
+}
+
 FORMER_MODULES = {
     "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
     "agent.disk.state_files": "agent.state_files",
@@ -119,8 +137,8 @@ STORE = "shoal/"
 def kinds() -> Mapping[str, Any]:
     """Return every stored type by name."""
     found = {f"{STORE}{table}": kind for table, kind in _PARTS.items()}
-    added = {"0.1.0": (), "0.2.0": SINCE_SECOND, "0.3.0": SINCE_SECOND + SINCE_THIRD}
-    files = FILES + added.get(shoal.__version__, SINCE_SECOND + SINCE_THIRD + SINCE_FOURTH)
+    series = tuple(map(int, shoal.__version__.split(".")[:2]))
+    files = [name for since, names in ADDED_IN.items() if since <= series for name in names]
     return found | {name: _struct(name) for name in files}
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
-from tests.upgrade.versions import RELEASES, SECOND, Version
+from tests.upgrade.versions import FIRST, FOURTH, SECOND, THIRD, Version
 
 _FAULTS_OF_RELEASES = {
     # a request arrives while the agent stops
-    '"TaskGroup <TaskGroup entered> is finished"': tuple(RELEASES),
+    '"TaskGroup <TaskGroup entered> is finished"': (FIRST, SECOND, THIRD, FOURTH),
     # the agent forwards a response to a TLS client that has just disconnected
     "'NoneType' object has no attribute '_write_appdata'": (SECOND,),
 }

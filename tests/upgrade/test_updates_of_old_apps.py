@@ -1,4 +1,4 @@
-"""An app that an earlier release has deployed is updated without a new deploy."""
+"""An app that a release before 0.5 has deployed is updated without a new deploy."""
 
 import json
 import os
@@ -10,12 +10,12 @@ import pytest
 from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.test_image_updates import running_wiki
 from tests.polling import eventually
-from tests.upgrade.versions import TODAY, Version, since_second
+from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 
 
-@since_second
+@pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)
 def test_update_moves_only_the_followed_tag_of_an_old_app(
     release: Version, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,7 +28,9 @@ THIRD = "3bf87d54"
 """Version 0.3.0, which adds more keys, and the mesh."""
 FOURTH = "5c4973fe"
 """Version 0.4.0, which adds git sources, the floating IP and DNS records."""
-RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0", FOURTH: "0.4.0"}
+FIFTH = "83a809a2f"
+"""Version 0.5.0, which adds image updates with their backups, git grants and redirects."""
+RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0", FOURTH: "0.4.0", FIFTH: "0.5.0"}
 """The released commits, with their versions."""
 
 _CACHE = ROOT / "build" / "releases"
@@ -90,10 +92,13 @@ def fourth(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(FOURTH, tmp_path_factory)
 
 
-_FIXTURES = [
-    *(pytest.param(name, marks=pytest.mark.release) for name in ("first", "second", "third")),
-    "fourth",
-]
+@pytest.fixture(scope="session")
+def fifth(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(FIFTH, tmp_path_factory)
+
+
+_OLDER = ("first", "second", "third", "fourth")
+_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "fifth"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
 
