@@ -19,6 +19,7 @@ from shoal import __version__
 from tests.e2e.cluster import ROOT
 from tests.file_locks import building
 from tests.packages import GIT
+from tests.tools import tool
 
 FIRST = "5faa628"
 """The oldest commit whose clusters can be upgraded; its state format is 1."""
@@ -122,6 +123,7 @@ def earlier(commit: str) -> Iterator[Version]:
 
 def unpack(commit: str, root: Path, *paths: str) -> None:
     """Extract files of a commit, by default all. Skips the test if the clone lacks it."""
+    tool("git")
     known = subprocess.run(
         [*GIT, "cat-file", "-e", f"{commit}^{{commit}}"], capture_output=True
     )
