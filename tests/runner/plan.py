@@ -114,7 +114,11 @@ _CI = (
 )
 _MAIN_FILES = [f"e2e/test_{name}.py" for name in MAIN_JOB]
 _MAIN = replace(_pytest("e2e", folders=_MAIN_FILES), title="main job")
-_SHORT = (*_STATIC, _UNIT, *_side_by_side(_MAIN, workers=0), _alone(_MAIN))
+_SHORT = (
+    # The other steps use the processor time in which these wait for their daemons.
+    *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
+    *(*_STATIC, _UNIT, _alone(_MAIN)),
+)
 PARTS = tuple(dict.fromkeys(step.part for step in _RELEASE))
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
 
