@@ -71,6 +71,14 @@ def _side_by_side(e2e: Step, *, workers: int) -> tuple[Step, Step]:
     )
 
 
+def _without(step: Step, files: Sequence[str]) -> Step:
+    return step.refined([f"--ignore=tests/{file}" for file in files])
+
+
+def _in_form(step: Step, *, full: bool) -> Step:
+    return step.refined(["--full"]) if full else step.refined(markers=["not release"])
+
+
 def _host(file: Path) -> Step:
     """The tests of one kind of host print the versions that they ran with."""
     part = file.stem.removeprefix("test_").replace("_", "-")
@@ -114,10 +122,22 @@ _CI = (
 )
 _MAIN_FILES = [f"e2e/test_{name}.py" for name in MAIN_JOB]
 _MAIN = replace(_pytest("e2e", folders=_MAIN_FILES), title="main job")
+# These run the code of an earlier release, and need the git history.
+_COMPATIBILITY_FILES = [
+    f"architecture/test_{name}.py"
+    for name in (
+        *("accepted_input", "deploy_to_older_manager", "stored_records"),
+        *("upgrade_check", "version_checks", "vocabulary"),
+    )
+]
+_COMPATIBILITY = replace(
+    _pytest("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
+    title="compatibility",
+)
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    *(*_STATIC, _UNIT, _alone(_MAIN)),
+    *(*_STATIC, _without(_UNIT, _COMPATIBILITY_FILES), _alone(_MAIN)),
 )
 PARTS = tuple(dict.fromkeys(step.part for step in _RELEASE))
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
@@ -128,27 +148,23 @@ def check_tier() -> list[Step]:
 
 
 def short_tier() -> list[Step]:
-    return [step.refined(markers=["not release"]) for step in _SHORT]
+    return [_in_form(step, full=False) for step in _SHORT]
 
 
 def rest_tier(*, full: bool = False) -> list[Step]:
     """Return the tests of CI that the short tier lacks."""
-    ignored = [f"--ignore=tests/{file}" for file in _MAIN_FILES]
-    return [
-        step.refined(ignored) if step.part == "e2e" else step
-        for step in ci_tier(full=full)
+    others = (
+        _without(step, _MAIN_FILES) if step.part == "e2e" else step
+        for step in _CI
         if step.part not in ("static", "unit")
-    ]
+    )
+    return [_in_form(step, full=full) for step in (_COMPATIBILITY, *others)]
 
 
 def ci_tier(
     parts: Sequence[str] = CI_PARTS, *, machines: bool = False, full: bool = False
 ) -> list[Step]:
-    steps = [
-        step.refined(["--full"]) if full else step.refined(markers=["not release"])
-        for step in _CI
-        if step.part in parts
-    ]
+    steps = [_in_form(step, full=full) for step in _CI if step.part in parts]
     return [*steps, _MACHINE] if machines else steps
 
 
