@@ -1,7 +1,6 @@
 """The Debian package, on a disposable copy of this machine's system without a network."""
 
 import json
-import os
 import re
 from io import BytesIO
 from pathlib import Path
@@ -25,7 +24,6 @@ pytestmark = [
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(600),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
 ]
 
 _DNS_PROGRAM = "/usr/lib/shoal/current/bin/python -P -W ignore -m manager.ingress.dns.program"
