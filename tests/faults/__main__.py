@@ -15,9 +15,13 @@ from pathlib import Path
 
 from tests.e2e.cluster import ROOT
 from tests.e2e.mesh_cluster import mesh_flags
+from tests.faults.error_hosts import RUNTIMES, error_hosts
+from tests.faults.error_trial import ErrorTrial
 from tests.faults.faults import ALONE, FAULTS, unsuitable_faults
+from tests.faults.host_errors import HOST_ERRORS
 from tests.faults.hosts import HOSTS, MANAGERS, running_hosts
 from tests.faults.instrumented_host import PLANTS
+from tests.faults.soak import run_soak
 from tests.faults.symptoms import LASTING_SECONDS
 from tests.faults.trial import Trial
 from tests.faults.volume_faults import VOLUME_FAULTS
@@ -26,29 +30,45 @@ from tests.faults.volume_trial import DATABASES, VolumeTrial
 
 _SECONDS = (1, 4, 8, 20, LASTING_SECONDS)
 """Fault durations, below and above the leader's lease and the node-down timeout."""
+_ONLY_FOR = {
+    "lasting": ("services",),
+    "mesh": ("services", "volumes"),
+    "plant": ("services", "volumes"),
+    "fault": ("services", "volumes", "host-errors"),
+    "errors": ("host-errors",),
+    "per_host": ("host-errors",),
+    "runtime": ("host-errors", "soak"),
+}
 
 _say = partial(print, flush=True)
 
 
-def _options() -> argparse.Namespace:
+def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="scripts/faults", description=__doc__)
     parser.add_argument(
         "--workload",
-        choices=("services", "volumes"),
+        choices=_WORKLOADS,
         default="services",
-        help="services on 3 managers and 2 workers, or PostgreSQL and SQLite on replicated"
-        " volumes of 3 managers",
+        help="services on 3 managers and 2 workers; PostgreSQL and SQLite on replicated"
+        " volumes of 3 managers; short host errors on 1 manager and 2 workers; or a soak of"
+        " one node without faults, in which nothing may pile up",
     )
     parser.add_argument(
         "--seed", type=int, default=1, help="chooses the faults and their hosts"
     )
     length = parser.add_mutually_exclusive_group()
-    length.add_argument("--minutes", type=float, default=10, help="no fault begins after that")
+    length.add_argument(
+        "--minutes", type=float, help="no round begins after that (default: 10; soak: 30)"
+    )
+    length.add_argument("--errors", type=int, help="host-errors: end after so many have hit")
     length.add_argument(
         "--rounds", type=int, help="the number of rounds, however long they take"
     )
     parser.add_argument(
-        "--fault", action="append", choices=FAULTS | VOLUME_FAULTS, help="only of these kinds"
+        "--fault",
+        action="append",
+        choices=FAULTS | VOLUME_FAULTS | HOST_ERRORS,
+        help="only of these kinds",
     )
     parser.add_argument(
         "--lasting", action="store_true", help="every fault lasts until it is reported"
@@ -62,25 +82,46 @@ def _options() -> argparse.Namespace:
         choices=HOSTS,
         help="put this host behind a NAT router; repeatable; implies --mesh",
     )
+    parser.add_argument("--runtime", choices=RUNTIMES, help="host-errors, soak (default: runc)")
+    parser.add_argument(
+        "--per-host", type=int, help="host-errors: errors per host and round (default: 2)"
+    )
+    return parser
+
+
+def _options() -> argparse.Namespace:
+    parser = _parser()
     options = parser.parse_args()
     options.mesh = options.mesh or bool(options.behind_nat)
+    for name, workloads in _ONLY_FOR.items():
+        if getattr(options, name) and options.workload not in workloads:
+            parser.error(
+                f"--{name.replace('_', '-')} needs --workload {' or '.join(workloads)}"
+            )
+    if options.minutes is None:
+        options.minutes = 30 if options.workload == "soak" else 10
+    if options.workload == "host-errors" and not shutil.which("strace"):
+        parser.error("strace is missing; ./scripts/install --tests brings it")
     unsuitable = _unsuitable_faults(options)
     for name in unsuitable.keys() & set(options.fault or ()):
         parser.error(f"--fault {name} {unsuitable[name]}")
-    options.fault = options.fault or [n for n in FAULTS | VOLUME_FAULTS if n not in unsuitable]
+    options.fault = options.fault or [
+        n for n in FAULTS | VOLUME_FAULTS | HOST_ERRORS if n not in unsuitable
+    ]
     if options.workload == "volumes" and not set(options.behind_nat) <= set(MANAGERS):
         parser.error(f"--workload volumes has only the hosts {', '.join(MANAGERS)}")
-    if options.workload == "volumes" and options.lasting:
-        parser.error("--lasting needs --workload services")
     if os.geteuid() != 0:
         parser.error("a sandbox needs root")
     return options
 
 
 def _unsuitable_faults(options: argparse.Namespace) -> dict[str, str]:
+    if options.workload == "host-errors":
+        return dict.fromkeys(FAULTS | VOLUME_FAULTS, "needs --workload services or volumes")
+    found = dict.fromkeys(HOST_ERRORS, "needs --workload host-errors")
     if options.workload == "volumes":
-        return dict.fromkeys(FAULTS.keys() - VOLUME_FAULTS, "needs --workload services")
-    found = unsuitable_faults(has_mesh=options.mesh, has_nat=bool(options.behind_nat))
+        return found | dict.fromkeys(FAULTS.keys() - VOLUME_FAULTS, "needs --workload services")
+    found |= unsuitable_faults(has_mesh=options.mesh, has_nat=bool(options.behind_nat))
     return found | dict.fromkeys(VOLUME_FAULTS.keys() - FAULTS, "needs --workload volumes")
 
 
@@ -139,6 +180,32 @@ def _try_volumes(options: argparse.Namespace, records: Path, flags: list[str]) -
     return f"{counts['commits']} acknowledged commits and {counts['failovers']} failovers"
 
 
+def _try_host_errors(options: argparse.Namespace, records: Path, _flags: list[str]) -> str:
+    with error_hosts(records, options.runtime or "runc", workers=2) as hosts:
+        trial = ErrorTrial(hosts, options.seed, _say)
+        for _ in itertools.count() if options.errors else _rounds(options):
+            trial.attack(options.fault, options.per_host or 2)
+            if options.errors and trial.injected.total() >= options.errors:
+                break
+    _say(", ".join(f"{count} {kind}" for kind, count in trial.injected.most_common()))
+    summary = f"{trial.injected.total()} errors; rounds with named damage: {trial.named}"
+    assert not trial.silent, f"silent damage in rounds {trial.silent}, with {summary}"
+    return summary
+
+
+def _try_soak(options: argparse.Namespace, records: Path, _flags: list[str]) -> str:
+    with error_hosts(records, options.runtime or "runc", workers=0) as hosts:
+        return run_soak(hosts, _rounds(options), _say)
+
+
+_WORKLOADS = {
+    "services": _try_services,
+    "volumes": _try_volumes,
+    "host-errors": _try_host_errors,
+    "soak": _try_soak,
+}
+
+
 def main() -> int:
     options = _options()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -147,7 +214,7 @@ def main() -> int:
     records.mkdir(parents=True)
     _say(f"requests, answers and the hosts' logs go to {records}")
     flags = list(mesh_flags(options.behind_nat)) if options.mesh else []
-    attempt = _try_volumes if options.workload == "volumes" else _try_services
+    attempt = _WORKLOADS[options.workload]
     try:
         _say(f"seed {options.seed}: no violation, with {attempt(options, records, flags)}")
     except AssertionError as violation:

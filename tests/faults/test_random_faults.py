@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from tests.e2e.cluster import ROOT
+from tests.faults.error_hosts import RUNTIMES
 
 pytestmark = [
     pytest.mark.root,
@@ -35,3 +36,10 @@ def test_guarantees_hold_under_random_faults_in_a_mesh(seed):
 
 def test_no_commit_is_lost_under_random_faults(seed):
     assert run_faults(seed, "--minutes=3", "--workload=volumes") == 0
+
+
+@pytest.mark.parametrize("runtime", RUNTIMES)
+def test_short_host_errors_leave_no_silent_damage(seed, runtime):
+    assert (
+        run_faults(seed, "--workload=host-errors", "--errors=75", f"--runtime={runtime}") == 0
+    )
