@@ -1,31 +1,18 @@
-"""Serves this host's charts, and starts the background work that collects metrics."""
-
-import random
-from collections.abc import Awaitable, Callable, Coroutine
-from functools import partial
-from typing import Any
+"""Serves this host's charts, metrics and log search."""
 
 from aiohttp import web
 
 from agent.api.cluster import ClusterGateway
 from agent.api.log_search import LogSearchHandler
 from agent.api.metrics import MetricsHandler
-from agent.cluster.hung_manager import watch_manager
 from agent.config import AgentConfig
-from agent.disk.disk_watch import DiskWatch
 from agent.engine.engine import Engine
 from agent.metrics.chart_file import ChartFile
-from agent.metrics.listener import serve_metrics
 from agent.metrics.meter import Meter
-from agent.metrics.recent_activity import RecentActivity
 from agent.metrics.recorder import ChartRecorder
-from agent.metrics.starvation import report_starvation
-from shoal.common.aio.background_loops import LoopSupervisor
-from shoal.common.aio.stalls import waited_seconds
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
-from shoal.common.host.host_problems import HostProblems
 from shoal.model.api import shoal_routes
 from shoal.model.api.charts import ChartQuery
 
@@ -35,10 +22,9 @@ def observe_host(
     engine: Engine,
     manager: ClusterGateway,
     router: Router,
-    activity: RecentActivity,
     clock: Clock,
-) -> dict[str, Coroutine[Any, Any, None]]:
-    """Add the routes; return the supervised background loops by name."""
+) -> ChartRecorder:
+    """Add the routes; return the recorder, which the caller runs."""
     recorder = ChartRecorder(
         Meter(engine, config, clock),
         ChartFile(config.state / "charts"),
@@ -51,19 +37,7 @@ def observe_host(
         MetricsHandler(recorder.meter, manager, hostname),
         LogSearchHandler(engine, hostname),
     )
-    parts = (config.images, config.containers, config.volumes, config.state / "etcd")
-    loops: dict[str, Callable[[], Awaitable[None]]] = {
-        "disks": DiskWatch(config.state, parts, HostProblems(config.run)).run,
-        "charts": recorder.run,
-        "log archive": engine.log_archive.run,
-        "manager watch": partial(watch_manager, config.host),
-        "recent activity": activity.run,
-        "starvation": partial(report_starvation, HostProblems(config.run), waited_seconds),
-    }
-    if address := config.host.metrics_address:
-        loops["metrics"] = partial(serve_metrics, address, router)
-    supervisor = LoopSupervisor(random.SystemRandom())
-    return {name: supervisor.keep_running(name, run) for name, run in loops.items()}
+    return recorder
 
 
 class ChartHandlers:

@@ -1,6 +1,6 @@
 """The containers of this host: the entry point to this package.
 
-`agent.__main__` creates the engine; the API uses it, and so does `controller` for tasks. It is
+`agent.wiring` creates the engine; the API uses it, and so does `controller` for tasks. It is
 opened once (`async with`). `adopt` then reads the previous agent's records and adopts its
 containers.
 """

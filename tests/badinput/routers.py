@@ -58,7 +58,7 @@ def _agent_router(nothing: Any) -> Router:
     gateway = ClusterGateway(Path("manager.sock"), nothing, nothing)
     router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
     host_usage.add_usage_route(router, nothing, nothing, nothing, nothing, nothing, "")
-    router.bind_all(  # as `agent.__main__` does
+    router.bind_all(  # as `agent.wiring` does
         ChartHandlers(nothing),
         MetricsHandler(nothing, nothing, ""),
         LogSearchHandler(nothing, ""),

@@ -2,7 +2,7 @@
 
 After the TLS handshake each connection is forwarded byte for byte to `docker.sock`, so
 everything that works on the socket works here. A replaced certificate is used from the next
-connection on. Started by `agent.__main__`.
+connection on. Started by `agent.wiring`.
 """
 
 import asyncio

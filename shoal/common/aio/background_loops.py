@@ -54,32 +54,59 @@ class LoopSupervisor:
 
         A loop that returns without an error is restarted too: these loops should never exit.
         """
-        delays = policy.backoff.delays(self._rng)
-        in_a_row = 0
+        restarts = _Restarts(name, policy, self._rng)
         while True:
-            started = monotonic()
-            error = await outcome_of(lambda: in_own_task(run))
-            if monotonic() - started >= policy.healthy_after:
-                delays = policy.backoff.delays(self._rng)
-                in_a_row = 0
-            in_a_row += 1
-            delay = next(delays)
-            if error is None:
-                _log.warning("loop ended", loop=name, restart_in=delay)
-            else:
-                _log.error(
-                    "loop failed",
-                    loop=name,
-                    restart_in=delay,
-                    in_a_row=in_a_row,
-                    exc_info=error,
-                )
-            if policy.give_up_after is not None and in_a_row >= policy.give_up_after:
-                raise Unavailable(
-                    f"{name} failed {in_a_row} times in a row"
-                    + (f", last with: {error}" if error is not None else "")
-                ) from error
-            await asyncio.sleep(delay)
+            await restarts.pause(await restarts.attempt(run))
+
+    async def run_until_done(
+        self,
+        name: str,
+        run: Callable[[], Awaitable[None]],
+        policy: RestartPolicy,
+        on_failure: Callable[[Exception, int], None],
+    ) -> None:
+        """Restart a loop until it returns, or until `on_failure` raises.
+
+        `on_failure` gets each error, and the number of failures in a row.
+        """
+        restarts = _Restarts(name, policy, self._rng)
+        while (error := await restarts.attempt(run)) is not None:
+            on_failure(error, restarts.in_a_row)
+            await restarts.pause(error)
+            del error  # its traceback holds all that the failed run has used
+
+
+class _Restarts:
+    """Counts how often a loop has ended in a row, and backs off."""
+
+    def __init__(self, name: str, policy: RestartPolicy, rng: random.Random) -> None:
+        self._name, self._policy, self._rng = name, policy, rng
+        self._delays = policy.backoff.delays(rng)
+        self.in_a_row = 0
+
+    async def attempt(self, run: Callable[[], Awaitable[None]]) -> Exception | None:
+        started = monotonic()
+        error = await outcome_of(lambda: in_own_task(run))
+        if monotonic() - started >= self._policy.healthy_after:
+            self._delays = self._policy.backoff.delays(self._rng)
+            self.in_a_row = 0
+        self.in_a_row += 1
+        return error
+
+    async def pause(self, error: Exception | None) -> None:
+        name, in_a_row, delay = self._name, self.in_a_row, next(self._delays)
+        if error is None:
+            _log.warning("loop ended", loop=name, restart_in=delay)
+        else:
+            _log.error(
+                "loop failed", loop=name, restart_in=delay, in_a_row=in_a_row, exc_info=error
+            )
+        if (limit := self._policy.give_up_after) is not None and in_a_row >= limit:
+            raise Unavailable(
+                f"{name} failed {in_a_row} times in a row"
+                + (f", last with: {error}" if error is not None else "")
+            ) from error
+        await asyncio.sleep(delay)
 
 
 async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:

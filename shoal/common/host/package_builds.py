@@ -3,6 +3,7 @@
 The package's scripts use the same paths. docs/design/packaging.md has the design.
 """
 
+import os
 import sys
 from pathlib import Path
 
@@ -17,6 +18,11 @@ WATCH_UNIT = "shoal-upgrade.service"
 
 def is_packaged() -> bool:
     return Path(sys.prefix).is_relative_to(PACKAGE_HOME)
+
+
+def is_on_trial() -> bool:
+    """Whether this build has not served yet, so that crashes bring back the previous one."""
+    return os.access(Path(sys.prefix, PREVIOUS), os.F_OK)
 
 
 def upgrade_failure() -> str:

@@ -1,0 +1,103 @@
+"""The table of the loops that run as long as the agent. `agent.loops` runs them."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from functools import partial
+
+import msgspec
+
+from agent.api.listeners.managers_api import ManagersApi
+from agent.cluster.hung_manager import watch_manager
+from agent.disk.damage_review import DamageReview
+from agent.disk.disk_watch import DiskWatch
+from agent.engine.container_shares import watch_container_shares
+from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
+from agent.image_cleanup.old_deploy_images import OldDeployImages
+from agent.image_cleanup.removal import ImageRemoval, check_periodically
+from agent.image_cleanup.unused_project_files import UnusedProjectFiles
+from agent.images.repair import ImageRepair
+from agent.loops import Loop
+from agent.metrics.listener import serve_metrics
+from agent.metrics.starvation import report_starvation
+from agent.wiring import AgentParts
+from shoal.common.aio.stalls import waited_seconds
+from shoal.common.host.host_problems import HostProblems
+
+MEMBERSHIP = "membership"
+
+
+def start_loops(parts: AgentParts, stack: AsyncExitStack) -> Mapping[str, "asyncio.Task[None]"]:
+    """Start the host's loops; they are cancelled when the stack closes."""
+    running = {
+        loop.name: parts.background.create_task(parts.loops.run(loop), name=loop.name)
+        for loop in host_loops(parts)
+    }
+    for task in running.values():
+        stack.callback(task.cancel)
+    return running
+
+
+def host_loops(parts: AgentParts) -> list[Loop]:
+    """Return the loops in the order of their start."""
+    engine = parts.engine
+    return [
+        Loop(MEMBERSHIP, parts.membership.run),
+        Loop("replicated volumes", parts.nodes.replication.run),
+        Loop("state files", parts.files.run),
+        Loop("shares", partial(watch_container_shares, engine)),
+        Loop("damaged files", DamageReview(parts.config.host).run),
+        Loop("network", parts.network.run, period=30),
+        Loop("peer probe", parts.network.peer_probe.run),
+        Loop("names", parts.discovery.run),
+        Loop(
+            "network endpoints",
+            partial(parts.endpoints.run, engine.network_endpoints),
+            period=60,
+        ),
+        Loop("API for managers", ManagersApi(parts.membership, parts.server).run),
+        *_image_cleanup(parts),
+        *_observation(parts),
+    ]
+
+
+def _image_cleanup(parts: AgentParts) -> list[Loop]:
+    config, images = parts.config, parts.images
+    removal = ImageRemoval(images, parts.engine.events)
+    collector = ImageGarbageCollector(
+        images,
+        removal,
+        parts.builds.cache_mounts,
+        parts.clock,
+        config.host.reclaim_images_at,
+        partial(disk_usage_percent, config.images),
+    )
+    checks = {
+        "old deploy images": OldDeployImages(images, removal).check,
+        "uploaded project files": UnusedProjectFiles(images, removal, parts.clock).check,
+    }
+    return [
+        Loop("image garbage collection", collector.run),
+        Loop("image repair", ImageRepair(images, HostProblems(config.run)).run),
+        *(
+            Loop(name, partial(check_periodically, check, name), period=600)
+            for name, check in checks.items()
+        ),
+    ]
+
+
+def _observation(parts: AgentParts) -> list[Loop]:
+    """Return the loops that only watch. A host in trouble can be upgraded without them."""
+    config, problems = parts.config, HostProblems(parts.config.run)
+    directories = (config.images, config.containers, config.volumes, config.state / "etcd")
+    loops = [
+        Loop("disks", DiskWatch(config.state, directories, problems).run),
+        Loop("charts", parts.charts.run, period=60),
+        Loop("log archive", parts.engine.log_archive.run),
+        Loop("manager watch", partial(watch_manager, config.host)),
+        Loop("recent activity", parts.activity.run),
+        Loop("starvation", partial(report_starvation, problems, waited_seconds)),
+    ]
+    if address := config.host.metrics_address:
+        loops.append(Loop("metrics", partial(serve_metrics, address, parts.router)))
+    return [msgspec.structs.replace(loop, fails_upgrade=False) for loop in loops]
