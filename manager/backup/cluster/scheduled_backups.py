@@ -15,6 +15,7 @@ from manager.backup.take_over import own_backups_since
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory
+from shoal.common.aio.background_loops import outcome_of
 from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Group, Update
@@ -93,7 +94,9 @@ class ScheduledBackups:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
         _log.info("backup taken", location=location)
-        await self._images.clean_up()
+        # A retry would repeat the backup, and push older ones out of the retention.
+        if error := await outcome_of(self._images.clean_up):
+            _log.error("old images are deleted after the next backup", exc_info=error)
         now = self._clock.now()
         due = next_time(schedule.spec.cron, now)
         return (

@@ -55,14 +55,14 @@ def no_images() -> AsyncMock:
     return AsyncMock(is_retry_due=lambda: False)
 
 
-async def take_backups(manager: Manager, save: Save) -> None:
+async def take_backups(manager: Manager, save: Save, images: AsyncMock | None = None) -> None:
     await run_controller(
         "backups",
         manager.kv,
         manager.memory,
         lambda c: (
             ScheduledBackups(
-                manager.memory, c.commit, save, manager.clock, no_images()
+                manager.memory, c.commit, save, manager.clock, images or no_images()
             ).reconcile
         ),
     )
@@ -124,6 +124,19 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
         assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
         group.stop()
     assert len(saved) == 1
+
+
+@pytest.mark.looptime
+async def test_backup_is_taken_once_if_the_cleanup_of_images_fails() -> None:
+    save, images = AsyncMock(return_value="/b/first"), no_images()
+    images.clean_up.side_effect = OSError("too many open files")
+    async with running_manager() as manager, stoppable_group() as group:
+        memory, now = manager.memory, manager.clock.now()
+        await manager.write(*set_schedule(memory, request(), manager.sealer, now).changes)
+        group.start(take_backups(manager, save, images), name="backups")
+        await asyncio.sleep(60)
+        group.stop()
+    assert (save.await_count, backup_status(memory, now).last_location) == (1, "/b/first")
 
 
 @pytest.mark.looptime
