@@ -12,6 +12,7 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
+from tests.e2e.diagnoses import await_problem
 from tests.e2e.test_service_volumes import SLEEPER, inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
@@ -94,8 +95,8 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     assert cluster.containers_on("m1", "shop_seeded")
     assert not cluster.containers_of("shop_db")
     advice = re.compile(r"shoal (volume move (\w+) --node w1 --to) NODE")
-    # A waiting task becomes a problem only after `SETTLING`.
-    move = eventually(lambda: advice.search(run("status", status=1)), bool)
+    await_problem(cluster, "shoal volume move")
+    move = advice.search(run("status", status=1))
     assert move[2] in run("volume", "ls")
     run(*shlex.split(move[1]), "m1")
     assert inside(cluster, "m1", "shop_db", "cat /data/file") == "saved"
