@@ -2,7 +2,9 @@
 
 The task history limit is per slot (per node for global services), also for jobs, and includes
 the slot's active task. If the restart policy has `max_attempts`, enough ended tasks are kept to
-count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
+count them. A job's earlier runs are history; its current run keeps its completions.
+
+`decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
 agent will report again; `replaced_secret_or_config` is keyed by the secret's or config's id,
 `removed_app` by the app's name.
 """
@@ -13,6 +15,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.keyed_kinds import APP_HISTORY, records_of
+from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
 from manager.start_failures import SPARE_TRIES, start_error
 from manager.view import View
@@ -25,6 +28,8 @@ from shoal.model.states import NodeState, TaskState
 
 KEPT_SPECS = 10
 """How many recent specs of a service are kept for rollbacks, even without tasks."""
+HISTORY_BATCH = 50
+"""How many old tasks of a slot one decision deletes. Their deletion wakes the decider again."""
 ORPHANED_AFTER = timedelta(hours=24)
 KEPT_STACKS = 50
 """How many removed apps from `docker stack deploy` keep their history."""
@@ -79,13 +84,22 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
         return ()
     attempts = restart_rule(service.spec).max_attempts
     keep = max(limit, attempts + 1) if attempts else limit
-    living = sum(1 for task in slot if task.wanted or not task.ended)
-    ended = [task for task in slot if not task.wanted and task.ended]
+    run = iteration_of(service)
+    ended = [task for task in slot if _is_history(task, run)]
+    living = len(slot) - len(ended)
     keeps_last = not living or (not slot[-1].wanted and ended_by_itself(slot[-1]))
     room = max(keep - living, int(keeps_last))
     if app_of(service.spec.labels) and ended and start_error(ended[-1]):
         room = max(room, SPARE_TRIES + 1)  # they record which nodes were tried
-    return ended[: max(len(ended) - room, 0)]
+    surplus = max(len(ended) - room, 0)
+    return ended[: min(surplus, HISTORY_BATCH)]
+
+
+def _is_history(task: Task, current_run: int | None) -> bool:
+    """Whether the task is over. A job's completed task stays wanted, so its run decides."""
+    if current_run is not None and task.status.state is TaskState.COMPLETE:
+        return task.job_iteration != current_run
+    return task.ended and not task.wanted
 
 
 def orphan_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

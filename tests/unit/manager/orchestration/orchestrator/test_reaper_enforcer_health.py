@@ -21,7 +21,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.spec.cluster import ClusterSpec, DispatcherConfig, OrchestrationConfig
-from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode, ServiceSpec
+from shoal.model.spec.service import Global, GlobalJob, ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import Placement, RestartPolicy, SecretReference
 from shoal.model.states import NodeState
 from shoal.model.states import TaskState as S
@@ -90,6 +90,42 @@ def test_last_task_of_slot_is_kept_to_prevent_refill() -> None:
     job = make_service(spec=make_spec(mode=mode, restart=never), job_status=JobStatus())
     parts = ended(3, job, job_iteration=0)
     assert reap(limited(0), job, make_node(), *parts) == ["h0", "h1"]
+
+
+def job_after(runs: int, slots: Sequence[int]) -> list[StoredObject]:
+    """Return a job and its completed tasks, named RUN.SLOT. Slot 0 makes it a global job."""
+    replicated = ServiceMode(replicated_job=ReplicatedJob(total_completions=len(slots)))
+    mode = replicated if slots[0] else ServiceMode(global_job=GlobalJob())
+    job = make_service(spec=make_spec(mode=mode), job_status=JobStatus(iteration=runs - 1))
+    done = {"state": S.COMPLETE, "desired_state": S.COMPLETE}
+    tasks = [
+        make_task(f"{run}.{slot}", job, slot=slot, created=run, job_iteration=run, **done)
+        for run in range(runs)
+        for slot in slots
+    ]
+    return [job, make_node(), *tasks]
+
+
+@pytest.mark.parametrize("slots", [[0], [1], range(1, 9)])
+@pytest.mark.parametrize(("limit", "gone"), [(5, 2), (1, 6), (0, 6), (-1, 0)])
+def test_history_limit_applies_only_to_earlier_runs_of_job(slots, limit, gone) -> None:
+    oldest = [f"{run}.{slot}" for run in range(gone) for slot in slots]
+    assert reap(limited(limit), *job_after(7, slots)) == oldest
+
+
+def test_piled_up_runs_are_deleted_in_batches_oldest_first() -> None:
+    oldest = {f"{run}.1" for run in range(task_reaper.HISTORY_BATCH)}
+    assert set(reap(*job_after(200, [1]))) == oldest
+
+
+def test_completed_runs_do_not_displace_failed_attempts_of_current_run() -> None:
+    job, *earlier = job_after(5, [1])
+    job = replace(job, job_status=JobStatus(iteration=5))
+    failed = make_task(
+        "failed", job, state=S.FAILED, desired_state=S.SHUTDOWN, created=8, job_iteration=5
+    )
+    retry = make_task("retry", job, desired_state=S.COMPLETE, created=9, job_iteration=5)
+    assert reap(job, *earlier, failed, retry) == ["0.1", "1.1"]
 
 
 def test_history_needed_for_max_attempts_is_kept() -> None:
