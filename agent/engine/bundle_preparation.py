@@ -228,6 +228,12 @@ class BundlePreparer:
         request = msgspec.structs.replace(
             request,
             mounts=mounts,
+            devices=tuple(_devices(request.host)),
+            block_devices={
+                path: rootfs.block_device(path)
+                for path in resources.block_devices(request.host)
+            },
+            seccomp=self._seccomp(request.host),
             netns=netns,
             namespaces=self._shared_namespaces.namespaces(host),
             shm=self._shared_namespaces.shm(container),
@@ -249,6 +255,7 @@ class BundlePreparer:
         return exec_process(self._request(container, root), request)
 
     def _request(self, container: Container, root: Path) -> ContainerRequest:
+        """Return what a start and an exec share. Devices may be unplugged in between."""
         record, host = container.record, _host_config_with_tmpfs(container.record)
         # The container may have been created under another kernel.
         host, _ = without_unsupported(host, self._host_features.machine)
@@ -261,14 +268,9 @@ class BundlePreparer:
             cgroup=self._cgroup(record),
             user=rootfs.resolve_user(root, record.config.user, host.group_add or ()),
             hostname=record.config.hostname,
-            devices=tuple(_devices(host)),
-            block_devices={
-                path: rootfs.block_device(path) for path in resources.block_devices(host)
-            },
             host_capabilities=self._host_features.capabilities,
             cgroup_v2=self._host_features.cgroup_v2,
             in_user_namespace=IN_USER_NAMESPACE,
-            seccomp=self._seccomp(host),
             apparmor_profile=record.apparmor_profile,
             link_env=self._links.environment(container),
             init=self._host_features.init,

@@ -12,22 +12,27 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
 from agent.engine.events import EventBus
+from agent.runtime.host_errors import HOST_ERRORS
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument, NotFound
 
 _DIRECTORY = "execs"
 _START_SECONDS = 10.0
 _ENDED_KEPT = 64  # finished execs kept per container
+
+_log = structlog.get_logger(__name__)
 
 
 class ExecCreate(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -190,9 +195,12 @@ class Execs(TaskOwner):
             if isinstance(error, RuntimeFailure):
                 raise InvalidArgument(str(error)) from error
             raise
-        record = _file(instance)
-        record.parent.mkdir(mode=0o700, exist_ok=True)
-        record.write_bytes(msgspec.json.encode(requested))
+        except HOST_ERRORS as error:
+            instance.end(126)
+            instance.start_finished.set()
+            failure = Internal(f"the host could not start exec {instance.id}: {error}")
+            raise disk_full_error(error) or failure from error
+        _save(instance)
         self._follow_in_background(instance, process)
         self._publish(instance, "exec_start: " + " ".join(requested.cmd))
         return process.attachment
@@ -277,7 +285,10 @@ class Execs(TaskOwner):
 
     async def _follow(self, instance: Exec, process: ExecProcess) -> None:
         instance.end((await process.wait()).code)
-        _file(instance).unlink(missing_ok=True)
+        try:
+            _file(instance).unlink(missing_ok=True)
+        except OSError as error:  # it goes with the container's bundle
+            _log.warning("exec's record not removed", exec=instance.id, reason=str(error))
         self._publish(instance, "exec_die", exitCode=str(instance.exit_code))
 
     def _drop_ended(self, container: Container) -> None:
@@ -293,6 +304,16 @@ class Execs(TaskOwner):
     def _publish(self, instance: Exec, action: str, **attributes: str) -> None:
         about = {**instance.container.event_attributes, "execID": instance.id, **attributes}
         self._events.publish("container", action, instance.container.id, about)
+
+
+def _save(instance: Exec) -> None:
+    """Write a started exec's file. Without it, only a restarted agent misses the exec."""
+    record = _file(instance)
+    try:
+        record.parent.mkdir(mode=0o700, exist_ok=True)
+        record.write_bytes(msgspec.json.encode(instance.requested))
+    except OSError as error:
+        _log.warning("exec not recorded", exec=instance.id, reason=str(error))
 
 
 def _file(instance: Exec) -> Path:

@@ -7,10 +7,11 @@ The engine runs this for each container whose log has a size limit.
 """
 
 import asyncio
-import contextlib
 import errno
+import fcntl
 import itertools
 import os
+import termios
 from contextlib import closing
 from pathlib import Path
 
@@ -20,13 +21,14 @@ import structlog
 from agent.logs.compressed import compress
 from agent.logs.files import COMPRESSED, CUT, LOG, File, is_same, open_file, rotated_files
 from agent.logs.lines import LineAssembler
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
-from shoal.model.errors import Internal
 
 _TAIL_BYTES = 64 * 1024  # the end of a file, which has the last record of each unfinished line
 _REOPEN_SECONDS = 5.0  # how long to wait for conmon to open its new file
 _RETRY_SECONDS = 5.0  # delay before a failed rotation is retried
+_NO_WRITES = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)  # the disk's own problem names these
 _FREE_BYTES = 1 << 16  # bytes that must be free for a new file
 
 _log = structlog.get_logger(__name__)
@@ -50,43 +52,57 @@ class Rotator:
         self._bundle = bundle
         self._policy = policy
         self._watches = watches
+        self._needs_clean_up = False
 
     async def run(self) -> None:
-        """Rotate whenever the log reaches its limit, until cancelled."""
+        """Rotate whenever the log reaches its limit, and complete an interrupted rotation."""
         wanted = inotify.MOVED_TO | inotify.MODIFY
         with self._watches.watch(self._directory, wanted) as changed:
+            self._needs_clean_up = bool(rotated_files(self._directory))
             while True:
                 changed.clear()
-                if self._is_due():
-                    try:
-                        await self.rotate()
-                    except OSError as error:
-                        _log.warning("log not rotated", reason=error.strerror)
-                        await asyncio.sleep(_RETRY_SECONDS)
-                        continue
+                try:
+                    await self._do_what_is_due()
+                except OSError as error:
+                    if error.errno not in _NO_WRITES:
+                        raise
+                    _log.warning("log not rotated", reason=error.strerror)
+                    await asyncio.sleep(_RETRY_SECONDS)
+                    continue
                 await changed.wait()
+
+    async def _do_what_is_due(self) -> None:
+        try:
+            size = (self._directory / LOG).stat().st_size
+        except FileNotFoundError:  # conmon may still write to the renamed file
+            if _awaits_command(self._bundle):
+                await asyncio.to_thread(_check_free_space, self._directory)
+                await self._complete()
+            return
+        if size >= self._policy.max_size:
+            await self.rotate()
+        elif self._needs_clean_up:
+            await self._complete()
 
     async def rotate(self) -> None:
         """Rotate once; return when conmon writes to the new file or has exited.
 
         If conmon takes too long, `run` notices the new file later.
         """
-        with self._watches.watch(self._directory, inotify.MOVED_TO) as moved:
-            await asyncio.to_thread(_check_free_space, self._directory)
-            await asyncio.to_thread(_rename_files, self._directory)
-            if _reopen_log(self._bundle):
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_REOPEN_SECONDS):
-                        while not (self._directory / LOG).exists():
-                            await moved.wait()
-                            moved.clear()
-        await asyncio.to_thread(self.clean_up)
+        await asyncio.to_thread(_check_free_space, self._directory)
+        await asyncio.to_thread(_rename_files, self._directory)
+        await self._complete()
 
-    def _is_due(self) -> bool:
-        try:
-            return (self._directory / LOG).stat().st_size >= self._policy.max_size
-        except FileNotFoundError:
-            return False
+    async def _complete(self) -> None:
+        """Do the steps after the renaming."""
+        current = self._directory / LOG
+        self._needs_clean_up = True
+        with self._watches.watch(self._directory, inotify.MOVED_TO) as moved:
+            if not current.exists() and _reopen_log(self._bundle):
+                await wait_for_condition(moved, current.exists, _REOPEN_SECONDS)
+        is_reopened = current.exists()
+        await asyncio.to_thread(self.clean_up)
+        self._needs_clean_up = not is_reopened
 
     def clean_up(self) -> None:
         """Delete excess files and compress the rest; always keep the newest."""
@@ -110,10 +126,14 @@ def _check_free_space(directory: Path) -> None:
 
 
 def _rename_files(directory: Path) -> None:
-    """Rename each file to the next number."""
-    for number, path in rotated_files(directory):
-        suffix = COMPRESSED if path.suffix == COMPRESSED else ""
-        path.rename(directory / f"{LOG}.{number + 1}{suffix}")
+    """Rename each file to the next number, up to the gap that an interrupted call has left."""
+    files = rotated_files(directory)
+    taken = {number for number, _ in files}
+    gap = next(number for number in itertools.count(1) if number not in taken)
+    for number, path in files:
+        if number < gap:
+            suffix = COMPRESSED if path.suffix == COMPRESSED else ""
+            path.rename(directory / f"{LOG}.{number + 1}{suffix}")
     (directory / LOG).rename(directory / f"{LOG}.1")
 
 
@@ -153,14 +173,30 @@ def _unfinished_streams(file: File) -> set[str]:
     return assembler.unfinished_streams
 
 
-def _reopen_log(directory: Path) -> bool:
-    """Make conmon open a new log file; return False if conmon has exited."""
+def _open_control(bundle: Path) -> int | None:
+    """Open conmon's `ctl` fifo; None if conmon has exited."""
     try:
-        fd = os.open(directory / "ctl", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        return os.open(bundle / "ctl", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
         if error.errno in {errno.ENXIO, errno.ENOENT}:
-            return False
-        raise Internal(f"log of {directory} cannot be rotated: {error.strerror}") from error
+            return None
+        raise
+
+
+def _awaits_command(bundle: Path) -> bool:
+    """Whether conmon has read all commands. A second reopening would empty the new file."""
+    if (fd := _open_control(bundle)) is None:
+        return False
+    try:
+        return not any(fcntl.ioctl(fd, termios.FIONREAD, bytes(4)))
+    finally:
+        os.close(fd)
+
+
+def _reopen_log(bundle: Path) -> bool:
+    """Make conmon open a new log file; return False if conmon has exited."""
+    if (fd := _open_control(bundle)) is None:
+        return False
     try:
         os.write(fd, b"2 0 0\n")
     except BrokenPipeError:

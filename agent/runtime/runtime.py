@@ -18,8 +18,14 @@ from typing import Any, Protocol
 
 import msgspec
 
+from shoal.model.errors import Unavailable
+
 STDOUT = 1
 STDERR = 2
+
+
+class ProbeNotRun(Unavailable):
+    """The host could not run a health check. That says nothing about the container."""
 
 
 class Bundle(msgspec.Struct, frozen=True, kw_only=True):
@@ -179,7 +185,8 @@ class Runtime(Protocol):
     """Runs containers. Errors are `shoal.model.errors` classes with Docker's messages.
 
     `create` and `start` raise `RuntimeFailure` (`agent.runtime.task_controller`) if the command
-    cannot run, with exit code 127 (not found) or 126 (not executable).
+    cannot run, with exit code 127 (not found) or 126 (not executable). A call whose programs
+    hang raises `Unavailable`, and may have taken effect.
     """
 
     async def create(self, bundle: Bundle) -> int:
@@ -209,6 +216,10 @@ class Runtime(Protocol):
         """Adopt a container after an agent restart; None if it no longer exists."""
         ...
 
+    def has_lost_monitor(self, container: str) -> bool:
+        """Whether it runs without conmon, so that its output and exit code are lost."""
+        ...
+
     def last_exit(self, bundle: Bundle) -> Exit | None:
         """Return the last exit of a deleted container, if it is still known."""
         ...
@@ -233,7 +244,8 @@ class Runtime(Protocol):
         """Run a health check command inside; return its exit code and first 4096 output bytes.
 
         If it is still running `timeout` seconds after it started, it is killed and the code is
-        -1.
+        -1. A command that cannot start through the container's fault has a code too. If the
+        fault is the host's, this raises `ProbeNotRun` or one of `HOST_ERRORS`.
         """
         ...
 

@@ -1,12 +1,15 @@
 """Runs a container's health check at its interval, while the container is running.
 
-`health_check` interprets the results. The engine starts it for each running container.
+`health_check` interprets the results. The engine starts it for each running container. A probe
+that the host could not run has no result: the status stays, and the probe is repeated.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple, Protocol
+
+import structlog
 
 from agent.engine.health.health_check import (
     Health,
@@ -17,10 +20,29 @@ from agent.engine.health.health_check import (
     seconds_until_next,
     timeout_seconds,
 )
+from agent.runtime.host_errors import HOST_ERRORS
+from agent.runtime.runtime import ProbeNotRun
 from shoal.common.clock import Clock, monotonic
 from shoal.model.container import HealthConfig
 from shoal.model.errors import ClusterError
 from shoal.model.formats.units import go_duration
+
+_RETRY_SECONDS = 5.0
+_LASTING_SECONDS = 20.0
+_log = structlog.get_logger(__name__)
+
+
+class ProbeOutage:
+    """Why the host cannot run a container's probes, and how often it has tried in a row."""
+
+    def __init__(self) -> None:
+        self.reason = ""
+        self.attempts = 0
+        self.since = 0.0
+
+    @property
+    def is_lasting(self) -> bool:
+        return self.attempts > 1 and monotonic() - self.since >= _LASTING_SECONDS
 
 
 class ProbeRunner(Protocol):
@@ -67,7 +89,9 @@ class Prober:
         clock: Clock,
         container: str,
         early: EarlyProbes | None = None,
+        outage: ProbeOutage | None = None,
     ) -> None:
+        self._outage = outage or ProbeOutage()
         self._runtime = runtime
         self._clock = clock
         self._container = container
@@ -121,6 +145,27 @@ class Prober:
     async def _probe(
         self, runtime: ProbeRunner, config: HealthConfig, process: Process
     ) -> ProbeResult:
+        """Return the result of the next probe that the host is able to run."""
+        try:
+            while True:
+                try:
+                    return await self._probe_once(runtime, config, process)
+                except (ProbeNotRun, *HOST_ERRORS) as error:
+                    self._note_outage(str(error) or type(error).__name__)
+                await asyncio.sleep(min(self._outage.attempts, _RETRY_SECONDS))
+        finally:
+            self._outage.attempts = 0
+
+    def _note_outage(self, reason: str) -> None:
+        if not self._outage.attempts:
+            self._outage.since = monotonic()
+            _log.warning("health check not run", container=self._container, reason=reason)
+        self._outage.reason = reason
+        self._outage.attempts += 1
+
+    async def _probe_once(
+        self, runtime: ProbeRunner, config: HealthConfig, process: Process
+    ) -> ProbeResult:
         start, limit = self._clock.now(), timeout_seconds(config)
         try:
             code, output = await runtime.probe(self._container, await process(), limit)
@@ -128,6 +173,8 @@ class Prober:
             if code == -1:
                 timeout_message = f"Health check exceeded timeout ({go_duration(limit)})"
                 text = f"{timeout_message}: {text}" if text else timeout_message
+        except ProbeNotRun:
+            raise
         except ClusterError as error:
             code, text = -1, str(error)
         end = self._clock.now()

@@ -19,6 +19,7 @@ from agent.plugins.client import one_line
 from agent.plugins.managed.layout import Layout
 from agent.plugins.managed.record import PluginRecord
 from agent.plugins.settings import PluginSettings
+from agent.runtime.host_errors import despite_host_errors
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
@@ -90,7 +91,8 @@ class PluginProcesses:
         layout = Layout(self.settings, record)
         rotator = Rotator(layout.state, layout.bundle, _ROTATION, self._watches)
         async with asyncio.TaskGroup() as group:
-            rotating = group.create_task(rotator.run(), name=f"rotate {record.name}")
+            name = f"rotate {record.name}"
+            rotating = group.create_task(despite_host_errors(name, rotator.run), name=name)
             ended = await self._runtime.wait(record.id)
             rotating.cancel()
         return ended.code

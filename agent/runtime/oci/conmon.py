@@ -11,6 +11,7 @@ import errno
 import fcntl
 import os
 import shutil
+import signal
 import termios
 import time
 from collections.abc import Iterator
@@ -19,11 +20,18 @@ from pathlib import Path
 
 import msgspec
 
+from agent.runtime.oci.deadlines import call_deadline
 from agent.runtime.oci.oci_program import ENVIRONMENT, OciProgram
-from agent.runtime.oci.pidfd import Process, identify, kill_descendants, open_process
+from agent.runtime.oci.pidfd import (
+    Process,
+    hold,
+    identify,
+    kill_child,
+    kill_descendants,
+    open_process,
+)
 from agent.runtime.oci.spawner import Command, Spawner
 from agent.runtime.runtime import Bundle, ExecSpec, Exit
-from shoal.common.aio.waiting import wait_until_readable
 from shoal.model.errors import Conflict, Internal
 
 LOG = "log"
@@ -41,16 +49,12 @@ LEFTOVERS = (ATTACH, "ctl", "winsz", OOM, PID, CONMON_PID, STATE, ERRORS)
 
 _SYNC, _START, _ATTACH = 3, 4, 5
 _POLL_SECONDS = 0.002
+_REAP_SECONDS = 1.0
+_KILL_SECONDS = 10
 # File times are those of the kernel's last timer tick, so up to one tick too early. Without a
 # correction a short run would end before it began.
 _CLOCK_REALTIME_COARSE = 5  # Python does not define it
 _TICK = timedelta(seconds=time.clock_getres(_CLOCK_REALTIME_COARSE))
-
-
-def reap(pid: int) -> None:
-    """Collect the exit status of a child process that has exited."""
-    with contextlib.suppress(ChildProcessError):
-        os.waitpid(pid, os.WNOHANG)
 
 
 class Message(msgspec.Struct, frozen=True):
@@ -98,7 +102,7 @@ class Conmon:
     """A newly started conmon that has not created its process yet."""
 
     def __init__(self, pid: int, start: int, sync: Pipe, attach: Pipe | None) -> None:
-        self.pid = pid
+        self._parent: int | None = pid
         self._start = start
         self.sync = sync
         self.attach = attach
@@ -109,15 +113,24 @@ class Conmon:
 
     async def reap(self) -> None:
         """Reap conmon's parent process, which exits once conmon has daemonized."""
-        fd = os.pidfd_open(self.pid)
-        try:
-            await wait_until_readable(fd)
-        finally:
-            os.close(fd)
-        reap(self.pid)
+        if self._parent is not None and (parent := await hold(self._parent)) is not None:
+            try:
+                await parent.wait()
+            finally:
+                parent.close()
+                if parent.ended:
+                    self._parent = None
+        self._parent = None
+
+    def pids(self, directory: Path) -> list[int]:
+        """Return conmon's processes: its parent until that is reaped, and the daemon."""
+        return [pid for pid in (self._parent, read_pid(directory)) if pid]
 
     def close(self) -> None:
-        """Close the pipes; conmon keeps running. Idempotent."""
+        """Close the pipes; conmon keeps running if it has daemonized. Idempotent."""
+        if self._parent is not None:
+            kill_child(self._parent)
+            self._parent = None
         self.sync.close()
         if self.attach is not None:
             self.attach.close()
@@ -133,14 +146,13 @@ async def spawn(
 
     `directory` becomes its working directory, because conmon writes its file `oom` there.
     """
-    sync_in, sync_out = os.pipe2(os.O_CLOEXEC)
-    start_in, start_out = os.pipe2(os.O_CLOEXEC)
+    (sync_in, sync_out), (start_in, start_out), *more = _open_pipes(3 if attach else 2)
     attach_in = -1
     ours = [sync_in, start_out]
     pipes = [(sync_out, _SYNC), (start_in, _START)]
     environment = {**ENVIRONMENT, "_OCI_SYNCPIPE": str(_SYNC), "_OCI_STARTPIPE": str(_START)}
     if attach:
-        attach_in, attach_out = os.pipe2(os.O_CLOEXEC)
+        attach_in, attach_out = more[0]
         ours.append(attach_in)
         pipes.append((attach_out, _ATTACH))
         environment["_OCI_ATTACHPIPE"] = str(_ATTACH)
@@ -160,6 +172,18 @@ async def spawn(
             raise Internal(f"cannot start conmon: {error.strerror}") from error
         raise
     return Conmon(pid, start_out, Pipe(sync_in), Pipe(attach_in) if attach else None)
+
+
+def _open_pipes(count: int) -> list[tuple[int, int]]:
+    """Open all the pipes or none."""
+    pipes: list[tuple[int, int]] = []
+    with contextlib.ExitStack() as opened:
+        for _ in range(count):
+            pipes.append(os.pipe2(os.O_CLOEXEC))
+            for fd in pipes[-1]:
+                opened.callback(os.close, fd)
+        opened.pop_all()
+    return pipes
 
 
 def container_arguments(program: str, runtime: OciProgram, bundle: Bundle) -> list[str]:
@@ -239,22 +263,26 @@ def find(directory: Path, unit: str) -> Process | None:
     """Return the conmon running in `directory` for container or exec id `unit`."""
     pid = read_pid(directory)
     identity = identify(pid) if pid else None
-    held = open_process(identity) if identity is not None else None
     try:
-        if held is not None and unit.encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
-            return held
-    except OSError:
-        pass  # the process has just exited
-    if held is not None:
-        held.close()
-    return None
+        if identity is None or unit.encode() not in Path(f"/proc/{pid}/cmdline").read_bytes():
+            return None
+    except (FileNotFoundError, ProcessLookupError):
+        return None  # the process has just exited
+    return open_process(identity)
 
 
-def abort_start(directory: Path, unit: str) -> None:
-    """Kill a runc or crun stuck on a hung mount, so it cannot resume later."""
-    if (process := find(directory, unit)) is not None:
-        kill_descendants(process.pid)
-        process.close()
+async def abort_start(directory: Path, unit: str) -> None:
+    """Kill a conmon with its runc or crun, so that a hung start cannot resume later."""
+    if (process := find(directory, unit)) is None:
+        return
+    with contextlib.closing(process):
+        if kill_descendants(process.pid):
+            with contextlib.suppress(TimeoutError):  # conmon reaps them, unless it hangs too
+                async with asyncio.timeout(_REAP_SECONDS):
+                    await process.wait()
+        process.send(signal.SIGKILL)
+        async with call_deadline(f"killing the conmon of {unit}", seconds=_KILL_SECONDS):
+            await process.wait()
 
 
 def read_exit(directory: Path, container: str, *, oom_killed: bool) -> Exit | None:

@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from agent.runtime.oci.deadlines import call_deadline
 from agent.runtime.oci.program_copy import ProgramCopy
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.child_processes import child_process
@@ -25,6 +26,7 @@ NOT_EXECUTABLE = 126
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 FIFO = "exec.fifo"
 
+_KILL_SECONDS = 10.0
 _MAX_POLLS = 50
 _PAUSE_ATTEMPTS = 5
 _CREATE = "failed to create task for container: failed to create shim task: "
@@ -143,8 +145,11 @@ class OciProgram(ABC):
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
             env=ENVIRONMENT,
+            kill_seconds=_KILL_SECONDS,
         ) as process:
-            _, err = await process.communicate(stdin)
+            what = f"{self.name} {words[0]} of container {words[-1]}"
+            async with call_deadline(what, lambda: [process.pid]):
+                _, err = await process.communicate(stdin)
         if process.returncode:
             raise self._command_error(words, err.decode(errors="replace").strip().splitlines())
 

@@ -1,19 +1,25 @@
 """Watches and signals processes that are not our children, by pidfd.
 
 A pid alone is not enough: it may have been reused while the agent was down. So a process is
-identified by pid and start time. Called by `agent.runtime.oci.runtime`.
+identified by pid and start time. If the host cannot tell whether a process exists, these
+functions raise OSError: that must never pass for an exit.
 """
 
 import asyncio
 import contextlib
+import errno
 import os
 import signal
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
 import msgspec
 
-from shoal.common.linux.process_files import START_TIME, stat_fields
+from agent.runtime.host_errors import despite_host_errors
+from shoal.common.linux.process_files import START_TIME, STATE
+
+_GONE = (FileNotFoundError, ProcessLookupError)
 
 
 class ProcessID(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,37 +31,83 @@ class ProcessID(msgspec.Struct, frozen=True, kw_only=True):
 
 def identify(pid: int) -> ProcessID | None:
     """Return the identity of an existing process (even a zombie), or None."""
-    fields = stat_fields(pid)
+    fields = _stat_fields(pid)
     return ProcessID(pid=pid, started=int(fields[START_TIME])) if fields else None
+
+
+def _stat_fields(pid: int) -> list[bytes]:
+    try:
+        with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
+            return file.read().rpartition(b")")[2].split()
+    except _GONE:
+        return []
+
+
+def are_asleep(pids: Iterable[int]) -> bool:
+    """Whether processes exist, and no thread of them or their descendants runs or does I/O."""
+    states = {
+        fields[STATE]
+        for root in pids
+        for pid in (root, *_descendants(root))
+        for thread in _threads(pid)
+        if (fields := _stat_fields(thread))
+    }
+    return bool(states) and not states & {b"R", b"D"}
 
 
 def kill_descendants(pid: int) -> list[ProcessID]:
     """Kill and return all descendants of a process, in any session or cgroup."""
-    found: list[ProcessID] = []
-    parents = [pid]
-    while parents:
-        children = _children(parents.pop())
-        found += filter(None, map(identify, children))
-        parents += children
+    found = list(filter(None, map(identify, _descendants(pid))))
     for process in found:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, signal.SIGKILL)
     return found
 
 
+def _descendants(pid: int) -> list[int]:
+    found: list[int] = []
+    parents = [pid]
+    while parents:
+        children = _children(parents.pop())
+        found += children
+        parents += children
+    return found
+
+
 def _children(pid: int) -> list[int]:
     found: list[int] = []
-    with contextlib.suppress(OSError):  # the process has exited
-        for thread in os.listdir(f"/proc/{pid}/task"):
+    for thread in _threads(pid):
+        with contextlib.suppress(*_GONE):
             found += map(int, Path(f"/proc/{pid}/task/{thread}/children").read_text().split())
     return found
+
+
+def _threads(pid: int) -> list[int]:
+    try:
+        return list(map(int, os.listdir(f"/proc/{pid}/task")))
+    except _GONE:
+        return []
+
+
+def kill_child(pid: int) -> None:
+    """Kill a child that leads a process group, and reap it whenever it has ended."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, signal.SIGKILL)
+    _reap(pid, 0.01)
+
+
+def _reap(pid: int, pause: float) -> None:
+    """Poll, because the host may have no descriptor or thread to wait with."""
+    with contextlib.suppress(ChildProcessError):
+        if not os.waitpid(pid, os.WNOHANG)[0]:
+            asyncio.get_running_loop().call_later(pause, _reap, pid, min(2 * pause, 60))
 
 
 def is_alive(identity: ProcessID) -> bool:
     """Whether a process has a live thread; even a zombie's may be stuck on a hung mount."""
     try:
         status = Path(f"/proc/{identity.pid}/status").read_bytes()
-    except OSError:
+    except _GONE:
         return False
     has_ended = b"\nState:\tZ" in status and b"\nThreads:\t1\n" in status
     return not has_ended and identify(identity.pid) == identity
@@ -117,9 +169,24 @@ def open_process(identity: ProcessID) -> Process | None:
     """Open a pidfd; None if the process has exited, even if its pid was reused."""
     try:
         fd = os.pidfd_open(identity.pid)
-    except OSError:
-        return None
-    if identify(identity.pid) != identity:
-        os.close(fd)
-        return None
-    return Process(identity, fd)
+    except OSError as error:
+        if error.errno in {errno.ESRCH, errno.EINVAL, errno.ENOENT}:  # or it is a thread's now
+            return None
+        raise
+    with contextlib.ExitStack() as unused:
+        unused.callback(os.close, fd)
+        if identify(identity.pid) != identity:
+            return None
+        process = Process(identity, fd)
+        unused.pop_all()
+    return process
+
+
+async def hold(process: ProcessID | int) -> Process | None:
+    """Like `open_process`, also for a pid, but wait until the host is able to open it."""
+
+    async def attempt() -> Process | None:
+        identity = identify(process) if isinstance(process, int) else process
+        return open_process(identity) if identity is not None else None
+
+    return await despite_host_errors(f"watch process {process}", attempt)

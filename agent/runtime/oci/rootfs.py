@@ -325,7 +325,9 @@ def _open_or_create(
 def _read_inside(rootfs: Path, path: str) -> str:
     try:
         fd = open_inside(rootfs, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
-    except OSError:
+    except OSError as error:
+        if error.errno in {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO}:
+            raise  # the host's fault, which must not look like an image without users
         return ""
     try:
         status = os.fstat(fd)

@@ -12,6 +12,7 @@ import signal
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
 from datetime import datetime, timedelta
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -21,21 +22,27 @@ import msgspec
 import structlog
 from typing_extensions import override
 
+from agent.runtime.host_errors import HOST_ERRORS, despite_host_errors
 from agent.runtime.oci import cgroups, conmon, execution
-from agent.runtime.oci.attach import StdioAttachment, StdioConnection
+from agent.runtime.oci.attach import StdioAttachment
+from agent.runtime.oci.deadlines import CallTimedOut, call_deadline
 from agent.runtime.oci.oci_program import OciProgram, wait_for_exec
-from agent.runtime.oci.pidfd import Process, ProcessID, boot_id, identify, open_process
+from agent.runtime.oci.pidfd import ProcessID, boot_id, hold
+from agent.runtime.oci.probe_faults import OwnLimits
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.spawner import Spawner
-from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats
+from agent.runtime.oci.tracked_container import TrackedContainer
+from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, ProbeNotRun, Stats
+from agent.runtime.start_slots import StartSlots
 from agent.task_delays import mount_deadline
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.host import oci_runtimes
 from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import AlreadyExists, Conflict, NotFound
+from shoal.model.errors import AlreadyExists, ClusterError, Conflict, NotFound, Unavailable
 
 _log = structlog.get_logger()
 
@@ -75,37 +82,6 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
     conmon: ProcessID
 
 
-class _Container:
-    """A container that this agent created or adopted, with its OCI runtime (runc or crun)."""
-
-    def __init__(self, bundle: Bundle, program: OciProgram) -> None:
-        linux = bundle.spec.get("linux", {})
-        self.id = bundle.id
-        self.program = program
-        self.remote_mounts = bundle.remote_mounts
-        self.root = Path(bundle.spec.get("root", {}).get("path", bundle.directory))
-        self.directory = bundle.directory
-        self.cgroup: str = linux.get("cgroupsPath", "")
-        kinds = {space["type"] for space in linux.get("namespaces", ()) if "path" not in space}
-        self.has_pid_namespace = "pid" in kinds
-        self.stdio = StdioConnection(
-            bundle.directory, stdin=bundle.stdin, half_close=bundle.stdin and bundle.stdin_once
-        )
-        self.init: Process | None = None
-        self.conmon: Process | None = None
-        self.killed_probes: list[ProcessID] = []
-        self.oom_kills: tuple[int, datetime] | None = None  # the count, and when it was new
-        self.started = False
-        self.exit: Exit | None = None
-        self.ended = asyncio.Event()
-
-    def close(self) -> None:
-        self.stdio.close()
-        for process in (self.init, self.conmon):
-            if process is not None:
-                process.close()
-
-
 class OciRuntime(TaskOwner):
     """Runs containers with runc or crun; `async with` runs its background tasks."""
 
@@ -117,8 +93,10 @@ class OciRuntime(TaskOwner):
         self._conmon = shutil.which(settings.conmon) or settings.conmon
         self._hierarchies = cgroups.detect()
         self._spawner = Spawner(self._hierarchies, f"{settings.cgroup_parent}/conmon")
-        self._containers: dict[str, _Container] = {}
-        self._creation_slots = WeakValueDictionary[tuple[str, ...], asyncio.Semaphore]()
+        self._containers: dict[str, TrackedContainer] = {}
+        self._incomplete: dict[str, TrackedContainer] = {}  # `delete` removes their leftovers
+        self._creation_slots = WeakValueDictionary[tuple[str, ...], StartSlots]()
+        self._exec_slots = StartSlots(settings.concurrency)
 
     @override
     async def __aenter__(self) -> Self:
@@ -147,7 +125,7 @@ class OciRuntime(TaskOwner):
         if bundle.id in self._containers:
             raise AlreadyExists(f"container {bundle.id} is already created")
         program = self._programs.choose(bundle.runtime)
-        container = self._containers[bundle.id] = _Container(bundle, program)
+        container = self._containers[bundle.id] = TrackedContainer(bundle, program)
         creation = self._group.create_task(
             self._create_or_error(bundle, container), name="create"
         )
@@ -162,6 +140,12 @@ class OciRuntime(TaskOwner):
 
     async def start(self, container: str) -> datetime:
         tracked = self._get(container)
+        async with tracked.deadline("start", tracked.pids):
+            with first_error():
+                return await self._start(tracked)
+
+    async def _start(self, tracked: TrackedContainer) -> datetime:
+        container = tracked.id
         if tracked.stdio.is_connected and tracked.conmon is not None:
             await conmon.wait_until_accepted(tracked.directory, tracked.conmon)
         if tracked.started or tracked.init is None or tracked.init.ended:
@@ -200,39 +184,46 @@ class OciRuntime(TaskOwner):
     async def delete(self, container: str) -> None:
         tracked = self._containers.get(container)
         if tracked is None:
-            if (program := self._programs.owner(container)) is not None:
+            if container in self._incomplete:
+                await self._remove_incomplete(self._incomplete[container])
+            elif (program := self._programs.owner(container)) is not None:
                 await program.delete(container)
             return
         await self._kill_and_wait(tracked)
         gone = await asyncio.to_thread(cgroups.remove, self._hierarchies, tracked.cgroup)
         if gone:
             tracked.program.remove_state(container)
-        elif tracked.program.last_started(container):
+        else:
             await self._force_delete(tracked)
+        conmon.remove_leftovers(tracked.directory, "exec")
         tracked.close()
         self._containers.pop(container, None)
-        conmon.remove_leftovers(tracked.directory, "exec")
 
     async def adopt(self, bundle: Bundle) -> AdoptedContainer | None:
         if bundle.id in self._containers:
             raise AlreadyExists(f"container {bundle.id} is already known")
         owner = self._programs.owner(bundle.id)
-        tracked = _Container(bundle, owner or self._programs.choose(bundle.runtime))
+        tracked = TrackedContainer(bundle, owner or self._programs.choose(bundle.runtime))
         try:
             data = await asyncio.to_thread((bundle.directory / conmon.STATE).read_bytes)
             state = msgspec.json.decode(data, type=_State)
         except (FileNotFoundError, msgspec.DecodeError):
             await self._remove_incomplete(tracked)
             return None
+        try:
+            async with tracked.deadline("adoption"):
+                if state.boot == boot_id():
+                    tracked.init = await hold(state.init)
+                    tracked.conmon = await hold(state.conmon)
+            tracked.started = not tracked.program.awaits_start(bundle.id)
+            if tracked.conmon is None and tracked.init is None:
+                await self._record_exit(tracked)
+            else:
+                self._watch(tracked)
+        except BaseException:
+            tracked.close()
+            raise
         self._containers[bundle.id] = tracked
-        if state.boot == boot_id():
-            tracked.init = open_process(state.init)
-            tracked.conmon = open_process(state.conmon)
-        tracked.started = not tracked.program.awaits_start(bundle.id)
-        if tracked.conmon is None and tracked.init is None:
-            self._record_exit(tracked)
-        else:
-            self._watch(tracked)
         alive = tracked.init is not None and not tracked.init.ended
         return AdoptedContainer(
             pid=state.init.pid if alive else 0,
@@ -241,6 +232,12 @@ class OciRuntime(TaskOwner):
             exit=tracked.exit if tracked.exit or alive else await self.wait(bundle.id),
         )
 
+    def has_lost_monitor(self, container: str) -> bool:
+        tracked = self._containers.get(container)
+        if tracked is None or not tracked.started or tracked.init is None or tracked.init.ended:
+            return False
+        return tracked.conmon is None or tracked.conmon.ended
+
     def last_exit(self, bundle: Bundle) -> Exit | None:
         return conmon.read_exit(bundle.directory, bundle.id, oom_killed=False)
 
@@ -248,7 +245,11 @@ class OciRuntime(TaskOwner):
         tracked = self._running(container)
         if self._paused(tracked):
             raise Conflict(f"container {container} is already paused")
-        await tracked.program.pause(container)
+        try:
+            await tracked.program.pause(container)
+        except CallTimedOut:  # it must not stay frozen while it counts as running
+            cgroups.resume(self._hierarchies, tracked.cgroup)
+            raise
 
     async def resume(self, container: str) -> None:
         tracked = self._running(container)
@@ -267,22 +268,21 @@ class OciRuntime(TaskOwner):
         directory = tracked.directory / "exec" / spec.id
         tracked.program.check_installed(container)
         # A hung exec must not block the next one, which may be there to debug it.
-        slots = nullcontext() if tracked.remote_mounts else self._slots(tracked)
-        async with mount_deadline(tracked.remote_mounts), slots:
-            await asyncio.to_thread(conmon.prepare, directory)
-            process = await self._exec_process(tracked, spec.process)
-            (directory / conmon.PROCESS).write_bytes(msgspec.json.encode(process))
-            arguments = conmon.exec_arguments(
-                self._conmon, tracked.program, container, spec, directory
-            )
-            started = await conmon.spawn(self._spawner, arguments, directory, attach=True)
-            try:
-                running = await execution.start_exec(started, directory, spec, tracked.program)
-            except BaseException:
-                if tracked.remote_mounts:
-                    conmon.abort_start(directory, spec.id)
-                shutil.rmtree(directory, ignore_errors=True)
-                raise
+        slot = nullcontext() if tracked.remote_mounts else self._exec_slots.take()
+        try:
+            async with mount_deadline(tracked.remote_mounts), slot, tracked.deadline("exec"):
+                await asyncio.to_thread(conmon.prepare, directory)
+                process = await self._exec_process(tracked, spec.process)
+                (directory / conmon.PROCESS).write_bytes(msgspec.json.encode(process))
+                program = tracked.program
+                words = conmon.exec_arguments(self._conmon, program, container, spec, directory)
+                started = await conmon.spawn(self._spawner, words, directory, attach=True)
+                async with tracked.deadline("exec", partial(started.pids, directory)):
+                    running = await execution.start_exec(started, directory, spec, program)
+        except BaseException:
+            await conmon.abort_start(directory, spec.id)
+            shutil.rmtree(directory, ignore_errors=True)
+            raise
         self._start_task(running.watch(started, self._clock), "exec")
         return running
 
@@ -297,12 +297,19 @@ class OciRuntime(TaskOwner):
         self, container: str, process: Mapping[str, Any], timeout: float
     ) -> tuple[int, bytes]:
         tracked = self._running(container)
-        tracked.program.check_installed(container)
+        if not tracked.program.path:
+            raise ProbeNotRun(f"{tracked.program.name} is not installed any more")
         process = await self._exec_process(tracked, process)
         directory = self._settings.root / "probes" / new_hex_id()[:16]
-        return await execution.probe(
-            tracked.program, container, process, timeout, directory, tracked.killed_probes
+        limits = OwnLimits(self._hierarchies, tracked.cgroup, self._clock)
+        probed = execution.Probed(
+            container,
+            tracked.program,
+            limits,
+            bool(tracked.remote_mounts),
+            tracked.killed_probes,
         )
+        return await execution.probe(probed, process, timeout, directory)
 
     @asynccontextmanager
     async def piped(
@@ -336,29 +343,33 @@ class OciRuntime(TaskOwner):
     async def update(self, container: str, resources: Mapping[str, Any]) -> None:
         await self._running(container).program.update(container, resources)
 
-    async def _create_or_error(self, bundle: Bundle, tracked: _Container) -> int | Exception:
+    async def _create_or_error(
+        self, bundle: Bundle, tracked: TrackedContainer
+    ) -> int | Exception:
         """Create the container. Errors are returned: raising would cancel all other tasks."""
         try:
             return await self._create(bundle, tracked)
         except Exception as error:  # noqa: BLE001 - raised again by `create`
             return error
 
-    async def _create(self, bundle: Bundle, tracked: _Container) -> int:
+    async def _create(self, bundle: Bundle, tracked: TrackedContainer) -> int:
         try:
-            async with mount_deadline(tracked.remote_mounts), self._slots(tracked):
+            slot = self._slots(tracked).take()
+            async with mount_deadline(tracked.remote_mounts), slot, tracked.deadline("create"):
+                if bundle.id in self._incomplete:
+                    await self._remove_incomplete(self._incomplete[bundle.id])
                 self._programs.remove_state(bundle.id)
                 await asyncio.to_thread(_write_bundle, bundle, tracked.program)
                 arguments = conmon.container_arguments(self._conmon, tracked.program, bundle)
                 started = await conmon.spawn(
                     self._spawner, arguments, bundle.directory, attach=False
                 )
-                pid = await self._wait_until_created(
-                    started, tracked.program, bundle.spec["process"]
-                )
-                tracked.init, tracked.conmon = (
-                    _open_pid(pid),
-                    _open_pid(conmon.read_pid(bundle.directory)),
-                )
+                async with tracked.deadline("create", partial(started.pids, bundle.directory)):
+                    pid = await self._wait_until_created(
+                        started, tracked.program, bundle.spec["process"]
+                    )
+                tracked.init = await hold(pid)
+                tracked.conmon = await hold(conmon.read_pid(bundle.directory))
             _write_state(tracked)
             self._watch(tracked)
         except BaseException:
@@ -371,19 +382,22 @@ class OciRuntime(TaskOwner):
             raise
         return pid
 
-    def _slots(self, tracked: _Container) -> asyncio.Semaphore:
-        """Return the creation semaphore for containers with the same remote mounts."""
-        fresh = asyncio.Semaphore(self._settings.concurrency)
+    def _slots(self, tracked: TrackedContainer) -> StartSlots:
+        """Return the creation slots for containers with the same remote mounts."""
+        fresh = StartSlots(self._settings.concurrency)
         return self._creation_slots.setdefault(tracked.remote_mounts, fresh)
 
     async def _undo_create(
         self, creation: asyncio.Task[int | Exception], container: str
     ) -> None:
         await creation
-        await self.delete(container)
+        try:
+            await self.delete(container)
+        except (ClusterError, *HOST_ERRORS) as error:  # the next `delete` goes on with it
+            _log.warning("creation not undone", container=container, reason=str(error))
 
     async def _exec_process(
-        self, tracked: _Container, process: Mapping[str, Any]
+        self, tracked: TrackedContainer, process: Mapping[str, Any]
     ) -> Mapping[str, Any]:
         root = Path(f"/proc/{tracked.init.identity.pid if tracked.init else 0}/root")
         if tracked.remote_mounts:  # the command lookup must not touch them
@@ -405,10 +419,12 @@ class OciRuntime(TaskOwner):
             raise program.create_failure(why, process)
         return message.data
 
-    def _watch(self, tracked: _Container) -> None:
-        self._start_task(self._wait_for_end(tracked), "container")
+    def _watch(self, tracked: TrackedContainer) -> None:
+        what = f"wait for container {tracked.id}"
+        waiting = despite_host_errors(what, partial(self._wait_for_end, tracked))
+        self._start_task(waiting, "container")
 
-    async def _wait_for_end(self, tracked: _Container) -> None:
+    async def _wait_for_end(self, tracked: TrackedContainer) -> None:
         if tracked.init is not None:
             await tracked.init.wait()
         tracked.stdio.process_exited()
@@ -416,10 +432,15 @@ class OciRuntime(TaskOwner):
             # Without a PID namespace other processes survive the init, and keep the log open.
             await asyncio.to_thread(cgroups.kill_all, self._hierarchies, tracked.cgroup)
         if tracked.conmon is not None:
-            await tracked.conmon.wait()
-        self._record_exit(tracked)
+            try:
+                async with call_deadline(f"conmon of container {tracked.id}", tracked.pids):
+                    await tracked.conmon.wait()
+            except CallTimedOut as error:
+                _log.warning("killing a hung conmon", reason=str(error))
+                tracked.conmon.send(_KILL)
+        await self._record_exit(tracked)
 
-    def _record_exit(self, tracked: _Container) -> None:
+    async def _record_exit(self, tracked: TrackedContainer) -> None:
         count = cgroups.oom_kills(self._hierarchies, tracked.cgroup)
         oom = count > 0 or (tracked.directory / conmon.OOM).exists()
         tracked.exit = conmon.read_exit(tracked.directory, tracked.id, oom_killed=oom)
@@ -433,7 +454,7 @@ class OciRuntime(TaskOwner):
             tracked.exit = msgspec.structs.replace(tracked.exit, survived_oom=survived)
         tracked.ended.set()
 
-    async def _kill_and_wait(self, tracked: _Container) -> None:
+    async def _kill_and_wait(self, tracked: TrackedContainer) -> None:
         """Kill the container and wait until its exit is recorded."""
         if tracked.ended.is_set():
             return
@@ -445,39 +466,46 @@ class OciRuntime(TaskOwner):
             await self._force_delete(tracked)
             if tracked.conmon is not None:
                 tracked.conmon.send(_KILL)
+            async with call_deadline(f"killing container {tracked.id}", tracked.pids):
+                await tracked.ended.wait()
 
-    async def _force_delete(self, tracked: _Container) -> None:
-        """Force-remove a container, using runc or crun if still installed."""
-        if tracked.program.path:
-            await tracked.program.delete(tracked.id)
-            return
-        await asyncio.to_thread(cgroups.kill_and_remove, self._hierarchies, tracked.cgroup)
+    async def _force_delete(self, tracked: TrackedContainer) -> None:
+        """Force-remove a container: with runc or crun if that works, else by its cgroup."""
+        if tracked.program.path and tracked.program.last_started(tracked.id):
+            try:
+                await tracked.program.delete(tracked.id)
+            except ClusterError as error:
+                _log.warning("deleting by cgroup", container=tracked.id, reason=str(error))
+        remove = partial(cgroups.kill_and_remove, self._hierarchies, tracked.cgroup)
+        if tracked.cgroup and not await asyncio.to_thread(remove):
+            raise Unavailable(
+                f"cannot remove cgroup {tracked.cgroup}: check whether its processes wait for a"
+                " disk or a file server"
+            )
         tracked.program.remove_state(tracked.id)
 
-    async def _remove_incomplete(self, tracked: _Container) -> None:
+    async def _remove_incomplete(self, tracked: TrackedContainer) -> None:
         """Remove a container whose creation was interrupted: conmon, init, state and cgroup."""
-        if tracked.remote_mounts:
-            conmon.abort_start(tracked.directory, tracked.id)
-        process = conmon.find(tracked.directory, tracked.id)
-        if tracked.program.last_started(tracked.id):
+        self._incomplete[tracked.id] = tracked
+        await conmon.abort_start(tracked.directory, tracked.id)
+        try:
             await self._force_delete(tracked)
-        if process is not None:
-            process.send(_KILL)
-            async with asyncio.timeout(_KILL_SECONDS):
-                await process.wait()
-        if tracked.cgroup:
-            await asyncio.to_thread(cgroups.kill_all, self._hierarchies, tracked.cgroup)
-            await asyncio.to_thread(cgroups.remove, self._hierarchies, tracked.cgroup)
+        except Unavailable as error:
+            if not tracked.remote_mounts:
+                raise
+            # Its command never ran, and only the unmount may release the killed process.
+            _log.warning("process hangs in a mount", container=tracked.id, reason=str(error))
+        self._incomplete.pop(tracked.id, None)
 
-    def _paused(self, tracked: _Container) -> bool:
+    def _paused(self, tracked: TrackedContainer) -> bool:
         return cgroups.is_paused(self._hierarchies, tracked.cgroup)
 
-    def _get(self, container: str) -> _Container:
+    def _get(self, container: str) -> TrackedContainer:
         if container not in self._containers:
             raise NotFound(f"No such container: {container}")
         return self._containers[container]
 
-    def _running(self, container: str) -> _Container:
+    def _running(self, container: str) -> TrackedContainer:
         tracked = self._get(container)
         if not tracked.started or tracked.init is None or tracked.init.ended:
             raise Conflict(f"container {container} is not running")
@@ -494,15 +522,10 @@ def _write_bundle(bundle: Bundle, program: OciProgram) -> None:
     config.chmod(0o600)
 
 
-def _write_state(tracked: _Container) -> None:
+def _write_state(tracked: TrackedContainer) -> None:
     if tracked.init is None or tracked.conmon is None:
         raise tracked.program.create_failure(
             "the container exited while it was being created", {}
         )
     state = _State(boot=boot_id(), init=tracked.init.identity, conmon=tracked.conmon.identity)
     replace_file(tracked.directory / conmon.STATE, msgspec.json.encode(state), sync="none")
-
-
-def _open_pid(pid: int) -> Process | None:
-    identity = identify(pid)
-    return open_process(identity) if identity is not None else None

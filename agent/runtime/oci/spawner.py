@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import fcntl
 import os
-import signal
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -20,10 +19,12 @@ from typing import Any
 import msgspec
 
 from agent.runtime.oci.cgroups import Hierarchies, OpenCgroup
+from agent.runtime.oci.pidfd import kill_child
 from shoal.common.linux import libc
 
 # Pipes are first moved to higher numbers, so that they do not collide with the child's.
 _MIN_DESCRIPTOR = 64
+_CANCEL_SECONDS = 10.0
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,14 +59,19 @@ class Spawner:
     async def spawn(self, command: Command) -> int:
         """Start a command and return its pid, or raise OSError. Always closes the pipes."""
         loop = asyncio.get_running_loop()
-        starting = loop.run_in_executor(self._executor, self._spawn, command)
+        try:
+            if self._open_cgroup is None:
+                # Work stays queued if the thread cannot start, so the first is not a command.
+                await loop.run_in_executor(self._executor, self._set_up_thread)
+            starting = loop.run_in_executor(self._executor, self._spawn, command)
+        except BaseException:
+            _close_pipes(command)
+            raise
         try:
             return await asyncio.shield(starting)
         except asyncio.CancelledError:
-            with contextlib.suppress(OSError):
-                child = await starting
-                os.kill(child, signal.SIGKILL)
-                await asyncio.to_thread(os.waitpid, child, 0)
+            starting.add_done_callback(_kill_unwanted)
+            await asyncio.wait((starting,), timeout=_CANCEL_SECONDS)
             raise
 
     def close(self) -> None:
@@ -74,24 +80,35 @@ class Spawner:
         if self._open_cgroup is not None:
             self._open_cgroup.close()
 
-    def _spawn(self, command: Command) -> int:
+    def _set_up_thread(self) -> OpenCgroup:
         if self._open_cgroup is None:
             libc.unshare(libc.CLONE_FS)
             self._open_cgroup = OpenCgroup(self._hierarchies, self._cgroup)
-        os.chdir(command.directory)
+        return self._open_cgroup
+
+    def _spawn(self, command: Command) -> int:
         try:
+            cgroup = self._set_up_thread()
+            os.chdir(command.directory)
             child = _posix_spawn(command)
         finally:
+            _close_pipes(command)
             os.chdir("/")
-        self._open_cgroup.add(child)
+        cgroup.add(child)
         return child
 
 
+def _close_pipes(command: Command) -> None:
+    for fd, _ in command.pipes:
+        os.close(fd)
+
+
+def _kill_unwanted(starting: asyncio.Future[int]) -> None:
+    if not starting.cancelled() and starting.exception() is None:
+        kill_child(starting.result())
+
+
 def _posix_spawn(command: Command) -> int:
-    moved = [
-        (fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _MIN_DESCRIPTOR), target)
-        for fd, target in command.pipes
-    ]
     actions: list[tuple[Any, ...]] = [
         (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
         (os.POSIX_SPAWN_OPEN, 1, "/dev/null", os.O_WRONLY, 0),
@@ -103,8 +120,11 @@ def _posix_spawn(command: Command) -> int:
             0o600,
         ),
     ]
-    actions += [(os.POSIX_SPAWN_DUP2, fd, target) for fd, target in moved]
-    try:
+    with contextlib.ExitStack() as copies:
+        for fd, target in command.pipes:
+            moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _MIN_DESCRIPTOR)
+            copies.callback(os.close, moved)
+            actions.append((os.POSIX_SPAWN_DUP2, moved, target))
         return os.posix_spawn(
             command.arguments[0],
             command.arguments,
@@ -112,6 +132,3 @@ def _posix_spawn(command: Command) -> int:
             file_actions=actions,
             setsid=True,
         )
-    finally:
-        for fd, _ in [*command.pipes, *moved]:
-            os.close(fd)

@@ -115,7 +115,12 @@ def machine_addresses(link_prefix: str) -> tuple[str, ...]:
 
 def _ip_address_show() -> bytes:
     command = ["ip", "-json", "address", "show", "up", "scope", "global"]
-    return subprocess.run(command, capture_output=True, check=True).stdout
+    try:
+        return subprocess.run(command, capture_output=True, check=True, timeout=60).stdout
+    except subprocess.TimeoutExpired as error:
+        raise TimeoutError(
+            f"`ip address` did not finish within {error.timeout:.0f} s"
+        ) from error
 
 
 def _parse_addresses(listed: bytes, *, tunnels: bool = True) -> Mapping[str, tuple[str, ...]]:

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import gzip
+import os
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,8 @@ from agent.logs.lines import STDERR
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from agent.logs.rotation import Rotation, Rotator
+from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.linux.inotify import Inotify
 from tests.polling import until
 from tests.unit.agent.logs.writing import Record, err, out, part, plainly, read, write
@@ -110,3 +113,26 @@ async def test_last_file_is_kept_if_no_new_one_is_written(tmp_path: Path) -> Non
     write(tmp_path / "log", [out(0, "last words")])
     await rotator(tmp_path, max_files=1).rotate()
     assert await shown(tmp_path) == ["last words\n"]
+
+
+async def test_interrupted_rotation_is_completed_with_one_reopening(tmp_path: Path) -> None:
+    write(tmp_path / "log.2", [out(0, "surplus")])
+    write(tmp_path / "log.1", [out(1, "kept")])
+    os.mkfifo(tmp_path / "ctl")
+    with (tmp_path / "ctl").open("r+b", buffering=0) as control:
+        async with asyncio.timeout(10), alongside(rotator(tmp_path, max_files=2).run()):
+            await wait_until_readable(control.fileno())
+        async with alongside(rotator(tmp_path, max_files=2).run()):  # conmon is slow
+            await asyncio.sleep(0.05)
+            assert control.read(100) == b"2 0 0\n"
+            (tmp_path / "log.tmp").touch()
+            (tmp_path / "log.tmp").rename(tmp_path / "log")
+            await until(lambda: not (tmp_path / "log.2").exists())
+    assert await shown(tmp_path) == ["kept\n"]
+
+
+async def test_interrupted_renaming_deletes_no_file_early(tmp_path: Path) -> None:
+    write(tmp_path / "log.2", [out(0, "old")])
+    write(tmp_path / "log", [out(1, "new")])
+    await rotator(tmp_path, max_files=3).rotate()
+    assert await shown(tmp_path) == ["old\n", "new\n"]

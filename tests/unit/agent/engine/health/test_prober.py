@@ -8,10 +8,12 @@ from typing import Any
 import pytest
 
 from agent.engine.health.health_check import Health
-from agent.engine.health.prober import Prober, Trial
+from agent.engine.health.prober import ProbeOutage, Prober, Trial
+from agent.runtime.runtime import ProbeNotRun
+from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import SystemClock
 from shoal.model.container import HealthConfig
-from shoal.model.errors import ClusterError, Conflict
+from shoal.model.errors import Conflict
 
 pytestmark = pytest.mark.looptime
 
@@ -21,13 +23,13 @@ CONFIG = HealthConfig(test=("CMD", "check"), interval=10**9, timeout=50 * 10**6,
 class Runtime:
     """Gives every probe the same result."""
 
-    def __init__(self, end: tuple[int, bytes] | ClusterError) -> None:
+    def __init__(self, end: tuple[int, bytes] | Exception) -> None:
         self.end = end
 
     async def probe(
         self, container: str, process: Mapping[str, Any], timeout: float
     ) -> tuple[int, bytes]:
-        if isinstance(self.end, ClusterError):
+        if isinstance(self.end, Exception):
             raise self.end
         return self.end
 
@@ -36,7 +38,7 @@ async def process() -> Mapping[str, Any]:
     return {}
 
 
-async def told(end: tuple[int, bytes] | ClusterError) -> tuple[int, str, str]:
+async def told(end: tuple[int, bytes] | Exception) -> tuple[int, str, str]:
     heard: asyncio.Queue[Health] = asyncio.Queue()
 
     prober = Prober(Runtime(end), SystemClock(), "web")
@@ -71,3 +73,19 @@ async def test_trial_probes_run_on_request_until_one_passes() -> None:
         trial.wanted.set()
     assert trial.result is not None
     assert trial.result.output == "yes"
+
+
+@pytest.mark.parametrize(
+    "error", [OSError("no space"), RuntimeError("no thread"), ProbeNotRun("runc was killed")]
+)
+async def test_probe_that_the_host_cannot_run_is_repeated_and_does_not_count(error) -> None:
+    runtime, outage, heard, clock = Runtime(error), ProbeOutage(), [], SystemClock()
+    prober = Prober(runtime, clock, "web", outage=outage)
+    async with alongside(prober.run(CONFIG, process, clock.now(), heard.append, Health())):
+        await asyncio.sleep(5)
+        assert not outage.is_lasting
+        await asyncio.sleep(25)
+        assert (heard, outage.is_lasting, outage.reason) == ([], True, str(error))
+        runtime.end = (1, b"broken")
+        await asyncio.sleep(6)
+        assert (heard[0].status, outage.is_lasting) == ("unhealthy", False)

@@ -1,0 +1,152 @@
+"""The runtime with a runc, crun or conmon that hangs or dies, and with errors of the host."""
+
+import errno
+import itertools
+import os
+import signal
+
+import pytest
+
+from agent.runtime import start_slots
+from agent.runtime.oci import cgroups, conmon, deadlines, pidfd
+from agent.runtime.oci.oci_program import OciProgram
+from agent.runtime.oci.process_spec import ExecRequest, exec_process
+from agent.runtime.oci.runtime import OciRuntime
+from agent.runtime.runtime import ExecSpec, ProbeNotRun
+from shoal.common.aio.concurrent import run_all
+from shoal.common.clock import SystemClock
+from shoal.common.linux.process_files import process_file
+from shoal.model.errors import Unavailable
+from tests.contract.test_runtime import make, parent, program, rootfs, runtime
+from tests.polling import until
+
+__all__ = ["make", "parent", "program", "rootfs", "runtime"]
+
+pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(60)]
+
+
+@pytest.fixture(autouse=True)
+def short_deadlines(monkeypatch):
+    monkeypatch.setattr(deadlines, "_ASLEEP_SECONDS", 2)
+    monkeypatch.setattr(start_slots, "_HELD_SECONDS", 0.1)
+
+
+@pytest.fixture
+def before_calls(tmp_path, monkeypatch, runtime, program):
+    """Sets shell commands that run before each call of the OCI runtime."""
+    real, wrapper = runtime._programs.choose(program).path, tmp_path / "wrapper"
+
+    def wrap(commands):
+        wrapper.write_text(f'#!/bin/sh\n{commands}\nexec {real} "$@"\n')
+        wrapper.chmod(0o755)
+        monkeypatch.setattr(OciProgram, "path", str(wrapper))
+
+    return wrap
+
+
+@pytest.fixture
+async def running(runtime, make):
+    request, bundle = make("sleep", "60")
+    await runtime.create(bundle)
+    await runtime.start(bundle.id)
+    return bundle, exec_process(request, ExecRequest(args=("echo",)))
+
+
+async def test_hung_calls_are_ended_and_leave_no_process(
+    runtime, make, running, before_calls, tmp_path
+):
+    bundle, process = running
+    before_calls(f"sleep 60 & echo $$ $! >>{tmp_path}/hung; wait")
+    _, new = make("echo")
+
+    async def error_of(call):
+        with pytest.raises(Unavailable) as raised:
+            await call
+        return raised.type
+
+    calls = (
+        runtime.create(new),
+        runtime.exec(bundle.id, ExecSpec(id="e" * 64, process=process)),
+        runtime.pause(bundle.id),
+        runtime.update(bundle.id, {}),
+        runtime.probe(bundle.id, process, 1),
+    )
+    assert await run_all(map(error_of, calls)) == [deadlines.CallHung] * 4 + [ProbeNotRun]
+    hung = (tmp_path / "hung").read_text().split()
+    await until(lambda: not any(process_file(pid, "cmdline") for pid in hung))
+    assert conmon.find(new.directory, new.id) is None
+    before_calls("")
+    await runtime.create(new)
+
+
+async def test_busy_call_is_not_taken_for_hung(runtime, make, before_calls):
+    before_calls("nice -n 19 timeout 3 sh -c 'while :; do :; done'")
+    await runtime.create(make("echo")[1])
+
+
+async def test_start_of_a_stopped_init_ends(runtime, make):
+    _, bundle = make("echo")
+    os.kill(await runtime.create(bundle), signal.SIGSTOP)
+    with pytest.raises(Unavailable, match="start of container"):
+        await runtime.start(bundle.id)
+
+
+async def test_exit_is_noticed_although_conmon_hangs(runtime, running):
+    bundle, _ = running
+    os.kill(conmon.read_pid(bundle.directory), signal.SIGSTOP)
+    await runtime.kill(bundle.id, signal.SIGKILL)
+    assert (await runtime.wait(bundle.id)).lost
+
+
+async def test_killed_conmon_is_noticed_also_after_adoption(runtime, running):
+    bundle, _ = running
+    assert not runtime.has_lost_monitor(bundle.id)
+    os.kill(conmon.read_pid(bundle.directory), signal.SIGKILL)
+    await until(lambda: runtime.has_lost_monitor(bundle.id))
+    async with OciRuntime(runtime._settings, SystemClock()) as restarted:
+        assert (await restarted.adopt(bundle)).running
+        await until(lambda: restarted.has_lost_monitor(bundle.id))
+
+
+async def test_host_errors_pass_for_no_exit_and_lose_none(runtime, make, monkeypatch):
+    def fail_every_other(module, name):
+        real, fails = getattr(module, name), itertools.cycle((True, False))
+
+        def call(*arguments, **options):
+            if next(fails):
+                raise OSError(errno.ENOMEM, "Cannot allocate memory")
+            return real(*arguments, **options)
+
+        monkeypatch.setattr(module, name, call)
+
+    fail_every_other(pidfd.os, "pidfd_open")
+    fail_every_other(conmon, "read_exit")
+    _, bundle = make("sleep", "60")
+    await runtime.create(bundle)
+    await runtime.start(bundle.id)
+    async with OciRuntime(runtime._settings, SystemClock()) as restarted:
+        assert (await restarted.adopt(bundle)).running
+    await runtime.kill(bundle.id, signal.SIGKILL)
+    assert (await runtime.wait(bundle.id)).code == 137
+
+
+async def test_probe_whose_runtime_dies_has_no_result(runtime, running, before_calls):
+    bundle, process = running
+    for fault in ("kill -9 $$", "echo cannot fork; exit 2"):
+        before_calls(fault)
+        with pytest.raises(ProbeNotRun):
+            await runtime.probe(bundle.id, process, 5)
+    assert not list((runtime._settings.root / "probes").iterdir())
+
+
+async def test_probe_fails_through_the_containers_own_fault(runtime, running, rootfs):
+    bundle, process = running
+    (rootfs / "garbage").write_bytes(b"\0\1\2")
+    (rootfs / "garbage").chmod(0o755)
+    commands = ("nosuch", "/bin", "/garbage", "/garbage/below")
+    for change in (*({"args": [name]} for name in commands), {"cwd": "/garbage"}):
+        assert (await runtime.probe(bundle.id, process | change, 5))[0] > 0
+    pids = cgroups.detect().directory("pids", bundle.spec["linux"]["cgroupsPath"])
+    (pids / "pids.max").write_text("1")
+    forking = process | {"args": ["sh", "-c", "sleep 0 & wait"]}
+    assert (await runtime.probe(bundle.id, forking, 5))[0] > 0
