@@ -12,6 +12,7 @@ from agent.cluster.hung_manager import watch_manager
 from agent.disk.damage_review import DamageReview
 from agent.disk.disk_watch import DiskWatch
 from agent.engine.container_shares import watch_container_shares
+from agent.engine.unwatched_containers import report_unwatched
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
@@ -46,6 +47,15 @@ def host_loops(parts: AgentParts) -> list[Loop]:
         Loop("replicated volumes", parts.nodes.replication.run),
         Loop("state files", parts.files.run),
         Loop("shares", partial(watch_container_shares, engine)),
+        Loop(
+            "unwatched containers",
+            partial(
+                report_unwatched,
+                engine.registry,
+                engine.runtime,
+                HostProblems(engine.run_directory),
+            ),
+        ),
         Loop("damaged files", DamageReview(parts.config.host).run),
         Loop("network", parts.network.run, period=30),
         Loop("peer probe", parts.network.peer_probe.run),

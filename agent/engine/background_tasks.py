@@ -143,7 +143,11 @@ class BackgroundTasks:
         runner = _ProbesWithEvents(self._runtime, self._events, container, " ".join(command))
         early = EarlyProbes(self._runtime, partial(_runs_setup_server, container))
         prober = Prober(
-            runner, self._clock, container.id, early if container.record.owner else None
+            runner,
+            self._clock,
+            container.id,
+            early if container.record.owner else None,
+            container.probe_outage,
         )
         unseen = Prober(self._runtime, self._clock, container.id)
         trial = container.health_trial = Trial()

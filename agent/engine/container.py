@@ -7,7 +7,7 @@ becomes visible. The lock serializes start, exit and removal; signals need no lo
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from agent.disk.state_files import StateFiles, Write
 from agent.engine import records
 from agent.engine.health.health_check import Health
-from agent.engine.health.prober import Trial
+from agent.engine.health.prober import ProbeOutage, Trial
 from agent.engine.records import Record, State
 from agent.runtime.runtime import Attachment
 from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
@@ -52,6 +52,8 @@ class Container:
         self.lock = asyncio.Lock()  # held during start, exit and removal
         self.health: Health | None = None
         self.health_trial: Trial | None = None
+        self.probe_outage = ProbeOutage()
+        self._unmonitored_run: datetime | None = None
         self.delays: dict[str, str] = {}
         self.execs: set[str] = set()
         self.tunnels = 0
@@ -120,6 +122,16 @@ class Container:
         if reason != self.delays.get(part, ""):
             self.delays[part] = reason
             self.notify_change()
+
+    @property
+    def has_lost_monitor(self) -> bool:
+        """Whether the conmon of the current run is known to have died."""
+        run = self._unmonitored_run
+        return run is not None and self.state.running and run == self.state.started_at
+
+    def note_lost_monitor(self) -> None:
+        self._unmonitored_run = self.state.started_at
+        self.notify_change()
 
     def notify_change(self) -> None:
         """Wake `next_change` waiters after a change of health or delays."""

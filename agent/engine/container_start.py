@@ -20,6 +20,7 @@ from agent.network.desired_state import Attachment, Endpoint
 from agent.network.host_network import HostNetwork
 from agent.runtime.oci.capabilities import capabilities
 from agent.runtime.runtime import Exit, Runtime
+from agent.runtime.start_slots import StartSlots
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal, InvalidArgument
@@ -50,7 +51,7 @@ class ContainerStarter:
         self._preparer = preparer
         self._network_endpoints = network_endpoints
         # With many starts, the first ones reach the runtime while the next are being prepared.
-        self._slots = asyncio.Semaphore(_STARTS_AT_ONCE)
+        self._slots = StartSlots(_STARTS_AT_ONCE)
 
     async def launch(self, container: Container) -> None:
         """Start the container; roll back on failure.
@@ -91,7 +92,7 @@ class ContainerStarter:
         if container.record.mounts:  # mounting may be slow, so do it before taking a slot
             await self._preparer.mount(container)
         # A start that may hang takes no slot; the runtime limits those by their mounts.
-        async with nullcontext() if container.record.remote_mounts else self._slots:
+        async with nullcontext() if container.record.remote_mounts else self._slots.take():
             if not container.record.mounts:
                 await self._preparer.mount(container)
             await self._start(container)

@@ -30,8 +30,10 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavaila
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
+from shoal.model.states import RestartCondition
 from shoal.model.stored_causes import Why, parse_cause
 
+_RESTARTED = (RestartCondition.ANY, RestartCondition.ON_FAILURE)
 _SPARED_SECONDS = 0.5
 """How often an unhealthy task looks whether it is still spared. A later look could act on the
 decision of a leader that is gone by then.
@@ -217,6 +219,9 @@ class EngineController:
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
                 return False
+            if container.has_lost_monitor and self._task.restart_condition in _RESTARTED:
+                await self._stop_failed(container)  # a lost exit code uses no restart attempt
+                break
             await self._check_owners(container)
             await self._check_health(container)
             await self._next_change(container)

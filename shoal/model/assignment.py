@@ -62,7 +62,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             cluster network. The task only represents it; the agent starts nothing.
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
-        restart_condition: only for counting restarts; earlier managers send none.
+        restart_condition: for counting restarts, and for whether a task that has lost its
+            conmon is stopped. Earlier managers send none.
         routed_ports: only until the task runs; earlier managers send none.
         is_last: the task is stopping, and is its service's last one to receive requests.
         namespace_owners: for a sidecar, the tasks whose namespaces it joins, by service name.

@@ -36,6 +36,7 @@ async def call_deadline(
     loop = asyncio.get_running_loop()
     limit = asyncio.timeout(None)
     elapsed = asleep = 0
+    timer: asyncio.TimerHandle
 
     def sample() -> None:
         nonlocal elapsed, asleep, timer
