@@ -1,5 +1,7 @@
 """Measures what a cluster holds, and judges whether it has stopped growing."""
 
+import base64
+import json
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -56,11 +58,20 @@ def levels(samples: Sequence[Mapping[str, float]]) -> list[Level]:
 
 
 def measure(hosts: Hosts) -> dict[str, float]:
-    keys = hosts.etcdctl(hosts.etcd_directory("m1"), "get", "--prefix", "", "--keys-only")
-    found: dict[str, float] = dict(Counter(f"records {_table(key)}" for key in keys.split()))
+    found: dict[str, float] = dict(_records(hosts))
     for host in hosts.hosts:
         found |= {f"{host}: {name}": value for name, value in _of_host(hosts, host).items()}
     return found
+
+
+def _records(hosts: Hosts) -> Counter[str]:
+    """Count the keys of each table. Keys that expire with the same lease count as one."""
+    words = ("get", "--prefix", "", "--keys-only", "--write-out=json")
+    records = {
+        (_table(base64.b64decode(entry["key"]).decode()), entry.get("lease", entry["key"]))
+        for entry in json.loads(hosts.etcdctl(hosts.etcd_directory("m1"), *words))["kvs"]
+    }
+    return Counter(f"records {table}" for table, _ in records)
 
 
 def _table(key: str) -> str:
