@@ -104,6 +104,14 @@ class StateFiles:
         with self._lock:
             self._write_or_keep_pending(file, content, write)
 
+    def keep_always(self, file: Path, content: bytes, write: Write) -> None:
+        """Like `keep`, but retry after any error, such as a lack of file descriptors."""
+        try:
+            self.keep(file, content, write)
+        except OSError:
+            with self._lock:
+                self._write_or_keep_pending(file, content, write)
+
     def remove(self, file: Path) -> None:
         """Delete a record. Idempotent."""
         with self._lock:
@@ -139,8 +147,6 @@ class StateFiles:
         except FileNotFoundError:
             self._drop_pending(file)  # its directory was removed, and the object with it
         except OSError as error:
-            if error.errno not in _REFUSALS:
-                raise
             self._keep_pending(file, content, error)
         else:
             self._drop_pending(file)

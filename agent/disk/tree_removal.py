@@ -2,12 +2,15 @@
 
 import asyncio
 import contextlib
+import errno
+import os
 import shutil
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
 
 _SECONDS = 3600.0
@@ -20,8 +23,11 @@ def remove_tree(directory: Path) -> None:
     `rm`.
 
     Raises:
-        OSError: something cannot be removed.
+        OSError: something cannot be removed; or something is mounted in the tree, which is
+            then left as it is.
     """
+    if mounted := mounts_in(directory):
+        raise OSError(errno.EBUSY, "a file system is still mounted", str(mounted[0]))
     try:
         shutil.rmtree(directory)
     except FileNotFoundError:
@@ -31,6 +37,11 @@ def remove_tree(directory: Path) -> None:
         done = run_program(command, seconds=_SECONDS)
         if done.status:
             raise OSError(f"cannot remove {directory}: {done.output[-500:]}") from None
+
+
+def mounts_in(directory: Path) -> list[Path]:
+    """Return the mount points below a directory, whose path may have symbolic links."""
+    return mount_points_below(Path(os.path.realpath(directory)))
 
 
 def remove_path(path: Path) -> None:

@@ -140,11 +140,20 @@ class BundlePreparer:
 
     async def unmount(self, container: Container) -> None:
         """Undo `mount`. The container's written data is kept."""
+        await self.unmount_root(container)
+        await self.unmount_prepared(container)
+        await self.unmount_volumes(container)
+
+    async def unmount_root(self, container: Container) -> None:
         await asyncio.to_thread(_unmount, container)
+
+    async def unmount_prepared(self, container: Container) -> None:
         if container.record.remote_mounts:
             await self.plugin_mounts.release(container)
         elif container.record.mounts or container.damage:  # a damaged record may lack some
             await asyncio.to_thread(self.prepared_mounts.unmount, container)
+
+    async def unmount_volumes(self, container: Container) -> None:
         await self.volumes.unmount(container.record)
 
     def netns(self, record: Record, endpoint: Endpoint | None) -> str:

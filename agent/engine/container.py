@@ -17,6 +17,7 @@ from agent.disk.state_files import StateFiles, Write
 from agent.engine import records
 from agent.engine.health.health_check import Health
 from agent.engine.health.prober import ProbeOutage, Trial
+from agent.engine.leftovers import Leftovers, Resource
 from agent.engine.records import Record, State
 from agent.runtime.runtime import Attachment
 from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
@@ -40,6 +41,9 @@ class Container:
         interrupted_by: the error with which the engine is ending this run.
         stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
         before_clean_up: awaited once after the exit, while the network is still attached.
+        leftovers: what its last run still holds.
+        is_unobserved: it may run or not, whatever its state says: it is not adopted yet, or
+            the process of a failed start is not deleted yet.
     """
 
     def __init__(
@@ -66,6 +70,8 @@ class Container:
         self.interrupted_by = ""
         self.stops_sidecars = False
         self.before_clean_up: list[Callable[[], Awaitable[None]]] = []
+        self.leftovers = Leftovers()
+        self.is_unobserved = False
         self._user_restarts = 0
         self._changed = asyncio.Event()
         self._exit_waiters: set[Waiter] = set()
@@ -79,6 +85,15 @@ class Container:
     @property
     def state(self) -> State:
         return self.record.state
+
+    @property
+    def may_run(self) -> bool:
+        return self.state.running or self.is_unobserved
+
+    @property
+    def holds_volumes(self) -> bool:
+        """Whether a process or a mount of the container may still write to its volumes."""
+        return self.may_run or Resource.MOUNTS in self.leftovers.held
 
     @property
     def service_name(self) -> str:
@@ -96,8 +111,8 @@ class Container:
         return {**config.labels, "image": config.image, "name": self.record.name}
 
     def change(self, **fields: Any) -> None:
-        """Update the record after an event such as an exit; works on a full disk."""
-        self._change(self._files.keep, fields)
+        """Update the record after an event such as an exit; a failed write is retried."""
+        self._change(self._files.keep_always, fields)
 
     def change_on_disk(self, **fields: Any) -> None:
         """Update the record at a user's request; raise OSError if it cannot be written."""

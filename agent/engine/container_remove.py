@@ -4,21 +4,30 @@ import asyncio
 import contextlib
 import shutil
 from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from pathlib import Path
 
-from agent.disk.tree_removal import remove_tree_if_possible
+import structlog
+
+from agent.disk.tree_removal import remove_path, remove_tree_if_possible
 from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
 from agent.engine.log_settings import is_readable
 from agent.engine.mounts import images_and_subpaths
+from agent.engine.retries import Retries, Work
 from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.volumes.local_driver import Volumes
 from shoal.model.errors import Conflict, NotFound
+
+_log = structlog.get_logger(__name__)
+
+_DELETE_SECONDS = 120.0
 
 
 class ContainerRemover:
@@ -31,7 +40,9 @@ class ContainerRemover:
         volumes: Volumes,
         logs: LogArchive,
         plugins: HostPlugins,
+        retries: Retries,
     ) -> None:
+        self._retries = retries
         self._logs = logs
         self._plugins = plugins
         self._registry = registry
@@ -41,22 +52,43 @@ class ContainerRemover:
     async def erase(self, container: Container, *, volumes: bool) -> None:
         """Delete the container; a task's log is moved to the archive.
 
-        With `volumes`, also anonymous volumes that no container or service needs.
+        With `volumes`, also anonymous volumes that no container or service needs. The container
+        is gone in any case: what cannot be deleted now is retried in the background.
         """
+        await self._run(container, Work.DELETE, [self._keep_log, self._delete_files])
+        await self._run(container, Work.FREE_IMAGES, [self._release_images])
+        container.removed = True
+        self._registry.drop(container)
+        if volumes and container.record.mounts:
+            await self._run(container, Work.DELETE_VOLUMES, [self._remove_anonymous])
+
+    async def _run(
+        self,
+        container: Container,
+        work: Work,
+        steps: Iterable[Callable[[Container], Awaitable[None]]],
+    ) -> None:
+        bound = [partial(step, container) for step in steps]
+        await self._retries.run(container, work, bound, _DELETE_SECONDS)
+
+    async def _keep_log(self, container: Container) -> None:
         record, task = container.record, container.task_name
         if task and is_readable(record.host_config):
             await asyncio.to_thread(
                 self._logs.keep, container.directory, task, record.created_at
             )
-        await asyncio.to_thread(_delete, container)
+
+    async def _delete_files(self, container: Container) -> None:
+        await asyncio.to_thread(_delete, container.directory, container.bundle)
+
+    async def _release_images(self, container: Container) -> None:
         for owner in images_and_subpaths.images_by_owner(container.record):
             await self._images.release(owner)
-        container.removed = True
-        self._registry.drop(container)
-        if volumes and record.mounts:
-            await asyncio.to_thread(self._remove_volumes, container)
-            for mount in container.record.plugin_mounts:
-                await self._plugins.mounts.remove_anonymous(mount.name, self.users_of)
+
+    async def _remove_anonymous(self, container: Container) -> None:
+        await asyncio.to_thread(self._remove_volumes, container)
+        for mount in container.record.plugin_mounts:
+            await self._plugins.mounts.remove_anonymous(mount.name, self.users_of)
 
     def users_of(self, volume: str) -> list[str]:
         """Return the ids of the containers that mount a volume."""
@@ -88,25 +120,27 @@ class ContainerRemover:
                     self._volumes.remove(mount.name, self.users_of)
 
 
-def _delete(container: Container) -> None:
-    rootfs.unmount(container.directory / ROOT)
-    images_and_subpaths.unmount(container.directory)
-    monitor_files.remove(container.directory)
-    remove_tree_if_possible(container.directory)
-    remove_tree_if_possible(container.bundle)
+def _delete(directory: Path, *others: Path) -> None:
+    rootfs.unmount(directory / ROOT)
+    images_and_subpaths.unmount(directory)
+    # The record goes last: monitoring files without it count as damage.
+    for tree in monitor_files.directories(directory):
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            shutil.rmtree(tree)
+    for tree in (*others, directory):
+        remove_path(tree)
 
 
 def delete_leftovers(directory: Path) -> None:
     """Delete the directory of a partly created or partly removed container."""
-    with contextlib.suppress(OSError):
-        rootfs.unmount(directory / ROOT)
-        images_and_subpaths.unmount(directory)
-    monitor_files.remove(directory)
-    remove_tree_if_possible(directory)
+    try:
+        _delete(directory)
+    except OSError as error:
+        _log.warning("container's files not deleted", path=str(directory), reason=str(error))
 
 
 def delete_orphan_bundles(bundles: Path, registry: Registry) -> None:
     known = {container.bundle for container in registry}
     rootfs.unmount_others(bundles, [bundle.name for bundle in known])
     for bundle in set(bundles.glob("*")) - known:
-        shutil.rmtree(bundle, ignore_errors=True)
+        remove_tree_if_possible(bundle)

@@ -6,31 +6,43 @@ container's lock around each call.
 
 import asyncio
 import re
-from contextlib import nullcontext
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
 
 import structlog
 
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
+from agent.engine.lifecycle_checks import check_observed
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks import published_ports
 from agent.engine.networks.endpoint_settings import with_container_settings
+from agent.engine.run_resources import RELEASE_SECONDS, RunResources
 from agent.network.desired_state import Attachment, Endpoint
 from agent.network.host_network import HostNetwork
 from agent.runtime.oci.capabilities import capabilities
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.start_slots import StartSlots
 from agent.runtime.task_controller import RuntimeFailure
+from agent.volumes.sources import ServerMountFailed
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.error_responses import disk_full_error
-from shoal.model.errors import ClusterError, FailedPrecondition, Internal, InvalidArgument
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    Internal,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+)
 from shoal.model.stored_causes import Why, parse_cause
 
 _log = structlog.get_logger(__name__)
 
 _NOT_FOUND = re.compile("executable file not found|no such file or directory")
 _NOT_ALLOWED = re.compile("permission denied|is a directory")
-_NO_OWN_NETWORK = ("host", "container")
+_SET_UP_SECONDS = 300.0
 _STARTS_AT_ONCE = 6  # more than the runtime creates at once, to keep it busy
 
 
@@ -44,7 +56,9 @@ class ContainerStarter:
         preparer: BundlePreparer,
         network_endpoints: NetworkEndpoints,
         log_forwarding: LogForwarding,
+        resources: RunResources,
     ) -> None:
+        self._resources = resources
         self._log_forwarding = log_forwarding
         self._runtime = runtime
         self._networking = networking
@@ -59,6 +73,13 @@ class ContainerStarter:
         Raises:
             ClusterError: it could not start. The record has the exit code and the message.
         """
+        try:
+            await self._resources.hand_over(container)
+            check_observed(container)
+        except Unavailable as refusal:
+            container.fail_attach_waiters(refusal)
+            container.change_state(error=str(refusal))
+            raise
         try:
             async with self._log_forwarding.starting(container):
                 await self._mount_and_start(container)
@@ -79,14 +100,13 @@ class ContainerStarter:
             raise failure from error
 
     async def clean_up(self, container: Container) -> None:
-        """Release the resources of the container's last run; keep the container."""
-        await self._runtime.delete(container.id)
-        if container.record.network not in _NO_OWN_NETWORK:
-            await self._networking.detach(container.id)
-        await self._preparer.unmount(container)
-        endpoint = container.record.endpoint
-        container.change(endpoint=None, last_addresses=container.record.addresses_by_network)
-        await self._network_endpoints.release(container, endpoint=endpoint)
+        """Release the resources of the container's last run. Failures are retried later."""
+        await self._resources.release(container)
+
+    async def clean_up_for_removal(self, container: Container) -> None:
+        """Like `clean_up`, but raise Unavailable if a leftover needs the container."""
+        await self._resources.release(container)
+        await self._resources.require_released(container)
 
     async def _mount_and_start(self, container: Container) -> None:
         if container.record.mounts:  # mounting may be slow, so do it before taking a slot
@@ -98,14 +118,20 @@ class ContainerStarter:
             await self._start(container)
 
     async def _start(self, container: Container) -> None:
-        endpoint = await self._connect_networks(container)
-        bundle = await self._preparer.bundle(container, endpoint)
+        async with _deadline("setting up the container's network and files"):
+            endpoint = await self._connect_networks(container)
+            bundle = await self._preparer.bundle(container, endpoint)
         pid = await self._runtime.create(bundle)
         if endpoint is not None:
-            await self._networking.release_netns(container.id)
+            async with _deadline("setting up the container's network"):
+                await self._networking.release_netns(container.id)
         for future in container.take_attach_waiters():
             future.set_result(await self._runtime.attach(container.id))
-        started = await self._runtime.start(container.id)
+        try:
+            started = await self._runtime.start(container.id)
+        except Exception:
+            container.is_unobserved = True  # the call may have taken effect
+            raise
         container.change_state(
             status="running",
             pid=pid,
@@ -168,10 +194,33 @@ class ContainerStarter:
                 status="paused" if found.paused else "running",
                 pid=found.pid,
             )
-            if container.record.endpoint is not None:
-                await self._networking.resume_dns(container.id, f"/proc/{found.pid}/ns/net")
             return True, None
         return False, found.exit
+
+    async def resume_dns(self, container: Container) -> None:
+        """Answer the DNS queries of an adopted container, if it still runs."""
+        if not container.may_run:  # its restart may hold the lock for minutes
+            return
+        async with container.lock, _deadline("resuming the container's DNS", RELEASE_SECONDS):
+            if container.state.running and container.record.endpoint is not None:
+                netns = f"/proc/{container.state.pid}/ns/net"
+                await self._networking.resume_dns(container.id, netns)
+
+
+@asynccontextmanager
+async def _deadline(what: str, seconds: float = _SET_UP_SECONDS) -> AsyncIterator[None]:
+    try:
+        async with awake_timeout(seconds):
+            yield
+    except TimeoutError as error:
+        raise Unavailable(f"{what} timed out: run `shoal doctor` on its host") from error
+
+
+def may_pass(error: ClusterError) -> bool:
+    """Whether `launch` failed because of the host or a server, so that a retry may succeed."""
+    if isinstance(error, Internal):
+        return not isinstance(error.__cause__, RuntimeFailure)
+    return isinstance(error, Unavailable | ResourceExhausted | ServerMountFailed)
 
 
 def _cluster_error(error: Exception) -> ClusterError:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 
+import structlog
+
 from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
@@ -32,6 +34,8 @@ from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
 from shoal.model.states import RestartCondition
 from shoal.model.stored_causes import Why, parse_cause
+
+_log = structlog.get_logger(__name__)
 
 _RESTARTED = (RestartCondition.ANY, RestartCondition.ON_FAILURE)
 _SPARED_SECONDS = 0.5
@@ -117,6 +121,7 @@ class EngineController:
         self._task = task
         self._owners = sidecars.Owners(engine)
         self._is_counted = False
+        self._failure = ""  # why this controller has begun to stop the container
 
     async def prepare(self) -> None:
         if self.find_container() is not None:
@@ -148,6 +153,7 @@ class EngineController:
             await self._start(container)
 
     async def _start(self, container: Container) -> None:
+        await self._resume_failure(container)
         if container.state.started_at is not None and not _is_running(container):
             # It has already run, but the host crashed before that was journaled. A task runs
             # only once.
@@ -201,7 +207,7 @@ class EngineController:
             container.task_over = True
             await self._before_stop(container)
             await self._engine.lifecycle.stop(container)
-            await self._secrets_and_configs.remove(self._task.id)
+            await self._remove_secrets()
             raise OwnerEnded(reason)
 
     async def _before_stop(self, container: Container) -> None:
@@ -214,6 +220,7 @@ class EngineController:
             return await self._wait(container)
 
     async def _wait(self, container: Container) -> bool:
+        await self._resume_failure(container)
         started_at = container.state.started_at
         await self._post_start(container)  # runs again if a user has restarted the container
         while _is_running(container):
@@ -226,7 +233,7 @@ class EngineController:
             await self._check_health(container)
             await self._next_change(container)
         container.task_over = True
-        await self._secrets_and_configs.remove(self._task.id)
+        await self._remove_secrets()
         self._check_exit(container)
         return True
 
@@ -247,7 +254,7 @@ class EngineController:
         health, is_spared = container.health, self._latest_task().is_spared
         if _is_unhealthy(container):
             if not is_spared:
-                await self._stop_failed(container)
+                await self._stop_failed(container, Why.STOPPED_UNHEALTHY().text)
                 raise RuntimeFailure(Why.STOPPED_UNHEALTHY().text)
             report_delay(Why.UNHEALTHY().text)
         elif health is None or not is_spared:
@@ -269,19 +276,27 @@ class EngineController:
         except RuntimeFailure as failure:
             if container.restarting_by_user or container.state.started_at != started_at:
                 return  # the restart has killed the hook; `wait` runs it again
-            await self._stop_failed(container)
+            await self._stop_failed(container, str(failure))
             if reason := self._owners.why_gone(container):
                 raise OwnerEnded(reason) from failure
             # A container that crashes kills its hook, so its exit code may be the real cause.
             code = container.state.exit_code
             raise RuntimeFailure(f"{failure}; the container exited with {code}") from failure
 
-    async def _stop_failed(self, container: Container) -> None:
+    async def _resume_failure(self, container: Container) -> None:
+        """Finish stopping a failed task, if an error has interrupted that."""
+        if self._failure:
+            await self._stop_failed(container, self._failure)
+            raise RuntimeFailure(self._failure)
+
+    async def _stop_failed(self, container: Container, failure: str = "") -> None:
+        """Stop the container. Without `failure`, its exit says why the task has failed."""
+        self._failure = failure
         self._count_end(failed=True)
         container.task_over = True
         await self._before_stop(container)
         await self._engine.lifecycle.stop(container)
-        await self._secrets_and_configs.remove(self._task.id)
+        await self._remove_secrets()
 
     async def shutdown(self) -> None:
         container = self.find_container()
@@ -297,7 +312,14 @@ class EngineController:
                 ),
                 routed=self._assignments().tasks.get(self._task.id, self._task).routed,
             )
-        await self._secrets_and_configs.remove(self._task.id)
+        await self._remove_secrets()
+
+    async def _remove_secrets(self) -> None:
+        """Remove the task's secrets early. An error must not change how the task has ended."""
+        try:
+            await self._secrets_and_configs.remove(self._task.id)
+        except Exception:  # noqa: BLE001 - it is logged, and `remove` repeats the call
+            _log.exception("secrets of an ended task not removed", task=self._task.id)
 
     async def set_default_cpu_shares(self, shares: int) -> None:
         """Give the container a CPU weight unless it has one. It is not restarted."""
@@ -319,7 +341,8 @@ class EngineController:
         try:
             await self._engine.lifecycle.remove(container, force=True, volumes=True)
         except NotFound:
-            return
+            if not container.removed:
+                raise
 
     def progress(self) -> str:
         container = self.find_container()
@@ -340,6 +363,7 @@ class EngineController:
         gateway = network.on(GWBRIDGE) if network is not None else None
         return ContainerState(
             container_id=container.id,
+            may_run=container.may_run or (_is_running(container) and not container.task_over),
             pid=state.pid,
             exit_code=None if state.running else state.exit_code,
             started_at=state.started_at,

@@ -10,7 +10,7 @@ import functools
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, nullcontext
+from contextlib import AsyncExitStack
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -29,6 +29,7 @@ from agent.engine import (
     stats_and_top,
     task_containers,
 )
+from agent.engine.adoption import Adoption
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.bundle_preparation import BundlePreparer, HostFeatures
 from agent.engine.container import Container, Directories
@@ -57,6 +58,8 @@ from agent.engine.networks.links import Links
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.engine.restart_counts import RestartCounts
+from agent.engine.retries import PROBLEM_PREFIX, Retries
+from agent.engine.run_resources import RunResources, resource_table
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
 from agent.images.platforms import fits, parse_platform
@@ -74,13 +77,12 @@ from agent.volumes.seeding.seeding_queue import SeedingQueue
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import Conflict, Internal, InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
-
-_ADOPTED_AT_ONCE = 8
 
 
 class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -143,9 +145,6 @@ class Engine:
         )
         self.restarts = RestartCounts()
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
-        self._remover = ContainerRemover(
-            self.registry, images, volumes, self.log_archive, self.plugins
-        )
         self.watches = Inotify()
         self.logs = LogReader(self.watches)
         self.log_forwarding = LogForwarding(self.logs, self.plugins)
@@ -194,15 +193,30 @@ class Engine:
 
     def _new_lifecycle(self) -> Lifecycle:
         runtime, preparer, logs = self.runtime, self._preparer, self.log_forwarding
+        self._retries = Retries(HostProblems(self.run_directory))
+        table = resource_table(runtime, self.networking, preparer, self.network_endpoints)
+        self._resources = RunResources(table, self._retries)
+        self._starter = ContainerStarter(
+            runtime, self.networking, preparer, self.network_endpoints, logs, self._resources
+        )
+        self._remover = ContainerRemover(
+            self.registry,
+            self._images,
+            self.volumes,
+            self.log_archive,
+            self.plugins,
+            self._retries,
+        )
         return Lifecycle(
             runtime,
-            ContainerStarter(runtime, self.networking, preparer, self.network_endpoints, logs),
+            self._starter,
             BackgroundTasks(
                 runtime, preparer, self.events, self._clock, self.watches, logs, self.volumes
             ),
             self._remover,
             self.events,
             self._clock,
+            self._retries,
         )
 
     @functools.cached_property
@@ -217,6 +231,8 @@ class Engine:
         self._stack.enter_context(self.logs)
         await self.plugins.open(self._stack)
         await self._stack.enter_async_context(self.log_forwarding)
+        await self._stack.enter_async_context(self._resources)
+        await self._stack.enter_async_context(self._retries)
         await self._stack.enter_async_context(self.lifecycle)
         await self._stack.enter_async_context(self.execs)
         return self
@@ -263,29 +279,10 @@ class Engine:
         endpoints = [c.record.endpoint for c in self.registry if c.record.endpoint is not None]
         await self.networking.adopt(endpoints)
         await self.network_endpoints.update_dns()
-        slots = asyncio.Semaphore(_ADOPTED_AT_ONCE)
-
-        async def adopt_one(
-            container: Container, turn: AbstractAsyncContextManager[None]
-        ) -> None:
-            async with turn:
-                try:
-                    await self.lifecycle.adopt(container)
-                    if container.damage:  # a task that replaces it may use the same volumes
-                        await self.lifecycle.stop(container)
-                        container.change_state(status="dead", error=container.damage)
-                    if container.state.running:
-                        await self.execs.adopt(container)
-                except Exception:  # noqa: BLE001 it is logged
-                    _log.exception("container could not be adopted", container=container.id)
-
-        async with asyncio.TaskGroup() as group:
-            for container in self.registry:
-                if container.record.remote_mounts and not container.state.running:
-                    # Its interrupted start may have left a process that hangs in a mount.
-                    await self.plugins.mounts.briefly(adopt_one(container, nullcontext()))
-                else:
-                    group.create_task(adopt_one(container, slots), name=f"adopt {container.id}")
+        problems = HostProblems(self.run_directory)
+        problems.report_all(PROBLEM_PREFIX, ())  # those that last are found again
+        retries = await self._stack.enter_async_context(Retries(problems))
+        await Adoption(self.lifecycle, self._starter, self.execs, retries).adopt(self.registry)
         self.plugins.mounts.adopt(known)
 
     def _restore(self, container: Container) -> None:

@@ -225,6 +225,8 @@ class Execs(TaskOwner):
     async def adopt(self, container: Container) -> None:
         """Restore the execs that a previous agent started in a running container."""
         for record in sorted((container.bundle / _DIRECTORY).glob("*")):
+            if record.name in self._execs:  # the adoption is being retried
+                continue
             try:
                 requested = msgspec.json.decode(record.read_bytes(), type=ExecCreate)
             except msgspec.DecodeError:

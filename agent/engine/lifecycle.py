@@ -15,6 +15,7 @@ import math
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 
 import structlog
 
@@ -22,23 +23,30 @@ from agent.engine import restart_policy, task_containers
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
 from agent.engine.container_remove import ContainerRemover
-from agent.engine.container_start import ContainerStarter
+from agent.engine.container_start import ContainerStarter, may_pass
 from agent.engine.events import EventBus
 from agent.engine.grace_periods import grace_at_shutdown, grace_left, grace_period
 from agent.engine.health.health_check import ended_health
-from agent.engine.records import Stop
+from agent.engine.lifecycle_checks import (
+    check_exists,
+    check_observed,
+    check_running,
+    check_startable,
+)
+from agent.engine.lifecycle_waits import wait_for_kill, wait_for_last_data, wait_for_start
+from agent.engine.mounts.volume_events import publish_volumes
+from agent.engine.records import State, Stop
+from agent.engine.retries import DELAYS, Retries, Work
 from agent.runtime.runtime import Exit, Runtime
-from agent.volumes.sources import ServerMountFailed
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
-from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
+from shoal.model.errors import ClusterError, Conflict, NotFound
 from shoal.model.formats import signals
 from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
-_KILL_SECONDS = 20.0
 _ALREADY_ENDED = (Conflict, NotFound)
 """Runtime errors for a container that has already exited or is being cleaned up."""
 
@@ -54,8 +62,10 @@ class Lifecycle(TaskOwner):
         remover: ContainerRemover,
         events: EventBus,
         clock: Clock,
+        retries: Retries,
     ) -> None:
         super().__init__()
+        self._retries = retries
         self._remover = remover
         self._runtime = runtime
         self._starter = starter
@@ -82,13 +92,7 @@ class Lifecycle(TaskOwner):
 
     async def _start(self, container: Container) -> bool:
         async with container.lock:
-            _check_exists(container)
-            if container.damage:
-                raise Conflict(f"container cannot be started: {container.damage}")
-            if container.state.status == "paused":
-                raise Conflict("cannot start a paused container, try unpause instead")
-            if container.state.status == "dead":
-                raise Conflict("container is marked for removal and cannot be started")
+            check_startable(container)
             if container.state.status in ("running", "restarting"):
                 return False
             if container.task_over:
@@ -107,7 +111,7 @@ class Lifecycle(TaskOwner):
         return await self._shielded(work, f"stop {container.id}")
 
     async def _stop(self, container: Container, seconds: int | None, signal: str) -> bool:
-        await _wait_for_start(container)
+        await wait_for_start(container)
         if not self._mark_stopped(container):
             return False
         if seconds is None and not signal:
@@ -128,7 +132,7 @@ class Lifecycle(TaskOwner):
         await self._shielded(work, f"restart {container.id}")
 
     async def _restart(self, container: Container, seconds: int | None, signal: str) -> None:
-        await _wait_for_start(container)
+        await wait_for_start(container)
         task_containers.check_start(container)
         with container.user_restart():
             await self._stop(container, seconds, signal)
@@ -137,7 +141,7 @@ class Lifecycle(TaskOwner):
 
     async def kill(self, container: Container, signal: str = "") -> None:
         """Send a signal. After SIGKILL or the stop signal, no restart policy applies."""
-        await _wait_for_start(container)
+        await wait_for_start(container)
         signum = signals.parse(signal, signals.KILL)
         stops = signum in (signals.KILL, signals.parse(container.record.config.stop_signal))
         if stops and container.state.status == "restarting" and self._mark_stopped(container):
@@ -147,6 +151,7 @@ class Lifecycle(TaskOwner):
             f"cannot kill container: {container.record.name}: container {container.id} is not"
             " running"
         )
+        check_observed(container)
         if not container.state.running:
             raise not_running
         if stops:
@@ -158,10 +163,10 @@ class Lifecycle(TaskOwner):
                 raise not_running from error
             self.publish(container, "kill", signal=str(signum))
             if signum == signals.KILL:
-                await _wait_for_kill(container, ended)
+                await wait_for_kill(container, ended)
 
     async def pause(self, container: Container) -> None:
-        _check_running(container)
+        check_running(container)
         await self._runtime.pause(container.id)
         container.change_state(status="paused")
         self.publish(container, "pause")
@@ -189,6 +194,7 @@ class Lifecycle(TaskOwner):
 
     def _mark_stopped(self, container: Container) -> bool:
         """Record a user's stop and cancel a pending restart. False if already stopped."""
+        check_observed(container)
         restarting = container.state.status == "restarting"
         if not container.state.running and not restarting:
             return False
@@ -212,7 +218,7 @@ class Lifecycle(TaskOwner):
     async def _stop_unattended(self, container: Container, limit: float = math.inf) -> None:
         try:
             await self._stop_once(container, limit)
-        except ClusterError as error:
+        except (ClusterError, OSError) as error:
             _log.warning("container not stopped", container=container.id, reason=str(error))
 
     async def interrupt(self, container: Container, error: str, *, kill: bool) -> None:
@@ -234,7 +240,12 @@ class Lifecycle(TaskOwner):
         has_signal = container.state.stop or container.id in self._signalled_earlier
         signum = None if has_signal else signals.parse(container.record.config.stop_signal)
         _note_stop(container, grace_period(container))
-        await self._await_end(container, signum, min(grace_left(container), limit))
+        try:
+            await self._await_end(container, signum, min(grace_left(container), limit))
+        except OSError:
+            if signum is not None and grace_left(container) > 0:
+                container.change_state(stop=None)  # the next stop sends the signal
+            raise
 
     async def _terminate(self, container: Container, signum: int, seconds: int) -> None:
         """Send a signal, also a second one, and SIGKILL after `seconds`; -1 for never."""
@@ -266,7 +277,7 @@ class Lifecycle(TaskOwner):
                 with contextlib.suppress(*_ALREADY_ENDED):
                     await self._runtime.kill(container.id, signals.KILL)
                     self.publish(container, "kill", signal=str(signals.KILL))
-            await _wait_for_kill(container, ended)
+            await wait_for_kill(container, ended)
 
     def _start_supervision(self, container: Container) -> None:
         self._start_task(self._supervise(container), f"run {container.id}")
@@ -279,11 +290,9 @@ class Lifecycle(TaskOwner):
 
     async def _run_until_stopped(self, container: Container) -> None:
         while True:
-            async with self._background_tasks.run_beside(container):
-                ended = await self._runtime.wait(container.id)
+            ended = await self._wait_for_exit(container)
             async with container.lock:
-                while container.before_clean_up:
-                    await container.before_clean_up.pop()()
+                await wait_for_last_data(container)
                 delay = await self._handle_end(container, ended)
             container.notify_exit(ended.code)
             if delay is None:
@@ -292,6 +301,18 @@ class Lifecycle(TaskOwner):
                 break
         if container.record.host_config.auto_remove and not container.restarting_by_user:
             await self.remove_ended(container)
+
+    async def _wait_for_exit(self, container: Container) -> Exit:
+        delays = DELAYS.without_jitter()
+        ended = None
+        while ended is None:
+            try:
+                async with self._background_tasks.run_beside(container):
+                    ended = await self._runtime.wait(container.id)
+            except Exception:  # noqa: BLE001 - it is logged and retried
+                _log.exception("watching a container failed", container=container.id)
+                await asyncio.sleep(next(delays))
+        return ended
 
     async def _handle_end(self, container: Container, ended: Exit) -> timedelta | None:
         """Clean up after an exit and record it. Return the restart delay, or None."""
@@ -324,7 +345,7 @@ class Lifecycle(TaskOwner):
             stop=None,
             error=Why.ENDED_BY_SHUTDOWN().text if self._shutting_down else error,
         )
-        self._publish_volumes(container, "unmount")
+        publish_volumes(self._events, container, "unmount")
         if ended.oom_killed and not record.state.oom_killed:  # else published already
             self.publish(container, "oom")
         seconds = str(max(0, int(ran.total_seconds())))
@@ -354,21 +375,23 @@ class Lifecycle(TaskOwner):
                     container.change(restart_count=count)
                 try:
                     await self._launch(container)
-                except (Unavailable, ResourceExhausted, ServerMountFailed) as error:
+                except ClusterError as error:
+                    if not may_pass(error):
+                        _log.warning(
+                            "restart failed", container=container.id, reason=str(error)
+                        )
+                        container.notify_exit(container.state.exit_code)
+                        return False
                     attempt = restart_policy.next_retry_delay(attempt)
                     container.change_state(status="restarting", error=str(error))
                     _log.warning("restart delayed", container=container.id, reason=str(error))
-                except ClusterError as error:
-                    _log.warning("restart failed", container=container.id, reason=str(error))
-                    container.notify_exit(container.state.exit_code)
-                    return False
                 else:
                     return True
 
     async def _launch(self, container: Container) -> None:
         await self._starter.launch(container)
         self._background_tasks.reset_health(container)
-        self._publish_volumes(container, "mount")
+        publish_volumes(self._events, container, "mount")
         self.publish(container, "start")
 
     # -- removal -----------------------------------------------------------------------------
@@ -436,48 +459,66 @@ class Lifecycle(TaskOwner):
         return None
 
     async def _erase(self, container: Container, *, volumes: bool) -> None:
-        _check_exists(container)
+        check_exists(container)
         if container.state.running:
             raise Conflict(f"container {container.id} was started meanwhile")
         container.change_state(status="removing")
         try:
-            await self._starter.clean_up(container)
+            await self._starter.clean_up_for_removal(container)
             await self._remover.erase(container, volumes=volumes)
         except Exception:
             container.change_state(status="dead")
+            again = partial(self._remove_again, container, volumes=volumes)
+            self._retries.start(container, Work.REMOVE, [again])
             raise
+
+    async def _remove_again(self, container: Container, *, volumes: bool) -> None:
+        if container.leftovers.are_blocking:  # they have their own retries
+            raise container.leftovers.error()
+        failure = await self._remove(container, volumes=volumes)
+        if failure is not None and not container.removed:
+            raise failure
 
     # -- after a restart of the agent --------------------------------------------------------
 
     async def adopt(self, container: Container) -> None:
+        """Follow a container of the previous agent, or record its exit. Repeat on failure."""
         async with container.lock:
+            if container.removed:
+                return
             before = container.state
+            container.is_unobserved = True
             running, ended = await self._starter.adopt(container)
+            container.is_unobserved = False
             if running:
-                self._background_tasks.reset_health(container)
-                if not before.running:  # the earlier agent died before it recorded the start
-                    container.change_state(started_at=self._clock.now())
-                self._start_supervision(container)
-                if before.stop is not None and before.stop.has_limit:
-                    self._start_task(self._stop_unattended(container), f"stop {container.id}")
-                elif container.record.owner and container.record.stopped_by_hand:
-                    self._signalled_earlier.add(container.id)
+                self._follow_adopted(container, before)
                 return
             delay = None
             if before.running or ended is not None:
                 lost = Exit(code=255, finished_at=self._clock.now(), lost=True)
                 delay = await self._handle_end(container, ended or lost)
+                container.notify_exit(container.state.exit_code)
             else:
                 await self._starter.clean_up(container)
                 if before.status in ("restarting", "removing"):
                     container.change_state(status="exited")
-            if delay is None and self._starts_at_boot(container):
+            if delay is None and before.status != "dead" and self._starts_at_boot(container):
                 delay = timedelta(0)
                 container.change_state(status="restarting")
         if delay is not None:
             self._restart_later(container, delay, is_retry=ended is not None and not ended.lost)
         elif container.record.host_config.auto_remove and before.started_at is not None:
             await self.remove_ended(container)
+
+    def _follow_adopted(self, container: Container, before: State) -> None:
+        self._background_tasks.reset_health(container)
+        if not before.running:  # the earlier agent died before it recorded the start
+            container.change_state(started_at=self._clock.now())
+        self._start_supervision(container)
+        if before.stop is not None and before.stop.has_limit:
+            self._start_task(self._stop_unattended(container), f"stop {container.id}")
+        elif container.record.owner and container.record.stopped_by_hand:
+            self._signalled_earlier.add(container.id)
 
     def _starts_at_boot(self, container: Container) -> bool:
         record = container.record
@@ -496,19 +537,6 @@ class Lifecycle(TaskOwner):
 
         self._start_task(restart(), f"restart {container.id}")
 
-    def _publish_volumes(self, container: Container, action: str) -> None:
-        for mount in container.record.mounts:
-            if mount.type != "volume":
-                continue
-            about = {"container": container.id, "driver": mount.driver}
-            if action == "mount":
-                about |= {
-                    "destination": mount.destination,
-                    "propagation": mount.propagation,
-                    "read/write": str(mount.rw).lower(),
-                }
-            self._events.publish("volume", action, mount.name, about)
-
     def publish(self, container: Container, action: str, **attributes: str) -> None:
         self._events.publish(
             "container", action, container.id, container.event_attributes | attributes
@@ -520,32 +548,3 @@ def _note_stop(container: Container, seconds: int) -> None:
     stop = container.state.stop
     if container.state.running and not (stop and stop.has_limit):
         container.change_state(stop=Stop(signalled_at=monotonic(), seconds=seconds))
-
-
-def _check_exists(container: Container) -> None:
-    if container.removed or container.state.status == "removing":
-        raise NotFound(f"No such container: {container.id}")
-
-
-async def _wait_for_start(container: Container) -> None:
-    """Wait for any start in progress, so the container can be stopped after it."""
-    if container.lock.locked() and container.state.status in ("created", "exited"):
-        async with container.lock:
-            return
-
-
-def _check_running(container: Container) -> None:
-    if container.state.status == "paused":
-        raise Conflict(f"Container {container.id} is already paused")
-    if container.state.status != "running":
-        raise Conflict(f"Container {container.id} is not running")
-
-
-async def _wait_for_kill(container: Container, ended: "asyncio.Future[int]") -> None:
-    try:
-        async with asyncio.timeout(_KILL_SECONDS):
-            await asyncio.shield(ended)
-    except TimeoutError as error:
-        raise Conflict(
-            f"container {container.id} did not exit within {_KILL_SECONDS:.0f} s of SIGKILL"
-        ) from error

@@ -31,9 +31,14 @@ def write(directory: Path) -> None:
 
 
 def remove(directory: Path) -> None:
-    """Remove a container's monitoring files."""
-    for parent in (_MOUNTS, _LAYERS):
-        shutil.rmtree(directory.parent.parent / parent / directory.name, ignore_errors=True)
+    """Remove a container's monitoring files, if possible."""
+    for path in directories(directory):
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def directories(directory: Path) -> list[Path]:
+    """Return the directories with the monitoring files of `ROOT/containers/ID`."""
+    return [directory.parent.parent / parent / directory.name for parent in (_MOUNTS, _LAYERS)]
 
 
 def container_ids(containers: Path) -> set[str]:

@@ -254,8 +254,11 @@ def replace_spare(name: Path, content: bytes) -> None:
 
 
 def _write(name: Path, line: bytes) -> None:
-    """Append a line to a file, or start a new file if it is too large."""
-    with open(name, "ab", buffering=0, opener=_open_private) as file:
+    """Append a line to a file, or atomically start a new one if it is missing or too large."""
+    with (
+        contextlib.suppress(FileNotFoundError),
+        open(name, "ab", buffering=0, opener=_open_existing) as file,
+    ):
         size = file.tell()
         if size <= _MAX_FILE_SIZE:
             _append(file, size, line)
@@ -263,8 +266,8 @@ def _write(name: Path, line: bytes) -> None:
     replace_file(name, line, sync="none")
 
 
-def _open_private(path: str, flags: int) -> int:
-    return os.open(path, flags, 0o600)
+def _open_existing(path: str, flags: int) -> int:
+    return os.open(path, flags & ~os.O_CREAT)
 
 
 def _append(file: FileIO, size: int, data: bytes) -> None:

@@ -14,6 +14,7 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
 from agent.engine.lifecycle import Lifecycle
+from agent.engine.run_resources import RELEASE_SECONDS
 from agent.task_delays import cancelled_at_stop, report_delay
 from agent.volumes import conversions
 from agent.volumes.local_driver import STAGING, Volumes
@@ -23,7 +24,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import Unavailable
+from shoal.model.errors import Conflict, Unavailable
 from shoal.model.stored_causes import Why
 
 P = ParamSpec("P")
@@ -144,7 +145,7 @@ class ReplicatedVolumes:
         return [
             container
             for container in self._registry
-            if container.state.running or container.lock.locked()
+            if container.holds_volumes or container.lock.locked()
             if any(
                 (mount.type == "volume" and mount.name == name)
                 or Path(mount.source).is_relative_to(directory)
@@ -157,6 +158,10 @@ class ReplicatedVolumes:
             while container.state.running:
                 await container.next_change()
         await self._lifecycle.interrupt(container, error, kill=kill)
+        if container.holds_volumes:
+            await container.leftovers.wait(RELEASE_SECONDS)
+        if container.holds_volumes:
+            raise Conflict(f"container {container.record.name} has not released its volumes")
 
     # -- for the engine -----------------------------------------------------------------------
 

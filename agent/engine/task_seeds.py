@@ -69,7 +69,7 @@ class TaskSeeds:
             container
             for container in map(self._engine.find, self._engine.users_of(name))
             if container.record.owner != self._task_id
-            and (container.state.running or container.lock.locked())  # it may be starting
+            and (container.may_run or container.lock.locked())  # it may be starting
         ]
         if not containers:
             return None

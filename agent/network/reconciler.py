@@ -95,6 +95,7 @@ class NetworkReconciler:
         self._links: dict[str, rt.Link] = {}
         self._adopted = False
         self._update_pending = False
+        self._detached: list[Endpoint] = []  # rules may still point to their addresses
         self.routes = self.refresh_routes()
 
     def filenos(self) -> tuple[int, ...]:
@@ -205,12 +206,22 @@ class NetworkReconciler:
         self._namespaces.release(container)
         endpoint = self._attached.remove(container)
         if endpoint is None:
+            if any(detached.container == container for detached in self._detached):
+                self._apply()
             return
         had_access = self.port_publisher.proxy_access.pop(container, None)
-        if self._cluster_networks.keep_only(self._attached.networks()):
-            self._apply()
-        elif endpoint.ports or had_access:
-            self._apply_rules()
+        try:
+            if self._cluster_networks.keep_only(self._attached.networks()):
+                self._apply()
+            elif endpoint.ports or had_access:
+                self._apply_rules()
+        except BaseException:
+            self._detached.append(endpoint)
+            self._update_pending = True
+            raise
+        self._free(endpoint)
+
+    def _free(self, endpoint: Endpoint) -> None:
         for binding in endpoint.ports:
             self.port_publisher.release(binding)
         self._attached.free_addresses(endpoint)
@@ -373,6 +384,8 @@ class NetworkReconciler:
             self.port_publisher.forwarding_rules = rules
         self._update_pending = bool(self._link_reconciler.failures)
         self._apply_rules()
+        while self._detached:
+            self._free(self._detached.pop())
         keep_half_closed_connections()
         self._follow_host()
 

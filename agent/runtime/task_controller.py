@@ -44,6 +44,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     """What a task's status reports about its container."""
 
     container_id: str = ""
+    may_run: bool = False  # while it does, its task does not end
     pid: int = 0
     exit_code: int | None = None
     started_at: datetime | None = None

@@ -2,7 +2,7 @@
 
 `agent.cluster.worker` starts one coroutine per task. A new desired state interrupts the current
 step only if that step is no longer needed (an image pull, waiting for exit). An unexpected
-error fails only its own task, and is logged with its traceback.
+error is logged with its traceback. It fails only its own task, unless its container runs.
 """
 
 import asyncio

@@ -10,6 +10,7 @@ connects them. Invariant: no returned status is lower than the given one.
 A failure before STARTING results in REJECTED, a later one in FAILED; STOP results in SHUTDOWN,
 or in FAILED if the task was unhealthy.
 A retryable failure leaves the state unchanged, and the status says why the task waits.
+So does any failure while the container may run: a task's end lets its replacement start.
 """
 
 from collections.abc import Mapping
@@ -153,7 +154,19 @@ def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
 
 
 def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
-    """Return the status after a step."""
+    """Return the status after a step. If it is no further, the step is repeated."""
+    result = _finish(status, step, outcome, now)
+    if not outcome.container.may_run or is_terminal(status.state):
+        return result
+    if not is_terminal(result.state) and not (step is Step.WAIT and outcome.error):
+        return result
+    updated = _with_container(status, outcome.container)
+    if parse_cause(status.err).kind is Why.UNHEALTHY:  # managers decide by it
+        return updated
+    return with_delay(updated, outcome.error or "its container has not stopped yet", now)
+
+
+def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
     effect = _EFFECTS[step]
     updated = _with_container(status, outcome.container)
     if outcome.restarted:

@@ -9,6 +9,7 @@ once; blocking.
 
 import asyncio
 import contextlib
+import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -18,7 +19,7 @@ from typing import TypeVar
 import structlog
 from msgspec.structs import replace
 
-from agent.disk.tree_removal import remove_tree_if_possible
+from agent.disk.tree_removal import mounts_in, remove_tree_if_possible
 from agent.volumes import placeholders, sources
 from agent.volumes.child_calls import ChildCalls
 from agent.volumes.damaged_records import UnreadVolume, VolumeFiles
@@ -35,7 +36,7 @@ from agent.volumes.records import (
 )
 from shoal.common.clock import Clock
 from shoal.common.host.damaged_files import DamagedFiles
-from shoal.common.linux.mountinfo import is_mounted
+from shoal.common.linux.mountinfo import is_mounted, mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
@@ -364,17 +365,22 @@ class Volumes:
 
     def mount(self, volume: Volume) -> None:
         """Mount the volume's device or share if needed; InvalidArgument if that fails."""
-        if not is_mounted(Path(volume.mountpoint)):
+        if not is_mounted(_mount_point(volume)):
             sources.mount(volume.name, volume.options, Path(volume.mountpoint))
 
     def unmount(self, volume: Volume) -> None:
         """Unmount what `mount` mounted. Idempotent."""
-        if not is_mounted(Path(volume.mountpoint)):
+        if not is_mounted(target := _mount_point(volume)):
             return
-        # Without the flag, umount accesses the file system, which may hang.
-        answer = run_program(["umount", "--no-canonicalize", "--", volume.mountpoint])
-        if answer.status != 0:
-            raise Conflict(f"volume {volume.name} could not be unmounted: {answer.output}")
+        commands = [["umount"]]
+        if volume.options and mount_points_below(target):
+            # Detach the whole tree at once. As a slave, it leaves its source's submounts alone.
+            commands = [["mount", "--make-rslave"], ["umount", "--lazy"]]
+        for command in commands:
+            # Without the flag, they access the file system, which may hang.
+            answer = run_program([*command, "--no-canonicalize", "--", str(target)])
+            if answer.status != 0:
+                raise Conflict(f"volume {volume.name} could not be unmounted: {answer.output}")
 
     def remove(
         self, name: str, users_of: UsersOf = lambda _: (), *, if_claimed: bool = False
@@ -383,7 +389,7 @@ class Volumes:
 
         Raises:
             Conflict: it is replicated, or a container uses it; or a service claims it, unless
-                `if_claimed` is set.
+                `if_claimed` is set; or something stays mounted in it.
         """
         volume = self.get(name)
         self.check_unused(name, users_of, if_claimed=if_claimed)
@@ -391,6 +397,11 @@ class Volumes:
         directory = self.directory / name
         with self._lock:
             self.check_unused(name, users_of, if_claimed=if_claimed)
+            if mounted := mounts_in(directory):
+                raise Conflict(
+                    f"remove {name}: a file system is mounted in the volume. Unmount it first:"
+                    f" umount {quote(str(mounted[-1]))}"
+                )
             if self._volumes.pop(name, None) is None:
                 raise NotFound(f"get {name}: no such volume")
             self._changes += 1
@@ -402,6 +413,9 @@ class Volumes:
             earlier, self._half_removed = self._half_removed, []
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
+            if removed.name.startswith(_REMOVED) and os.path.lexists(removed):
+                _log.warning("removed volume not deleted yet", path=str(removed))
+                self._half_removed.append(removed)
 
     def check_not_replicated(self, name: str) -> None:
         """Refuse to remove one node's copy: only the managers delete a replicated volume."""
@@ -424,6 +438,12 @@ class Volumes:
                 " service first; or, to delete the volume and its data anyway, run on this"
                 f" node: shoal volume rm {quote(name)}"
             )
+
+
+def _mount_point(volume: Volume) -> Path:
+    """Return a volume's mount point as the kernel lists it, without entering it."""
+    path = Path(volume.mountpoint)
+    return Path(os.path.realpath(path.parent), path.name)
 
 
 def new_staging_directory(root: Path) -> Path:

@@ -62,7 +62,7 @@ class VolumeHost(Protocol):
         and are replaced. Kill the volume engine first if it may be stalled.
 
         Raises:
-            Conflict: a container has survived SIGKILL; call again.
+            Conflict: a container has survived SIGKILL, or still has a mount of it; call again.
         """
         ...
 

@@ -196,6 +196,7 @@ class ContainerFiles:
                 raise NotFound(f"No such container: {container.id}")
             is_running = container.state.running
             if not is_running:
+                await container.leftovers.settle()
                 locked.push_async_callback(self._unmount, container)
                 if "mounts" in request:  # an export, which excludes volumes
                     await uninterrupted(self._preparer.mount_root(container))

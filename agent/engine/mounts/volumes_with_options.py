@@ -23,7 +23,7 @@ from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.container import BindOptions
-from shoal.model.errors import NotFound
+from shoal.model.errors import ClusterError, NotFound
 
 
 class VolumeMounts:
@@ -100,15 +100,22 @@ class VolumeMounts:
 
     async def unmount(self, record: Record) -> None:
         """Unmount an exited container's volumes, unless other containers use them."""
-        if not (volumes := list(self._volumes_with_options(record))):
-            return
-        for volume in volumes:
-            async with self._lock(volume.name):
-                users = self._running_users[volume.name]
-                users.discard(record.id)
-                if not users:
-                    del self._running_users[volume.name]
-                    await run_in_dedicated_thread(partial(self._volumes.unmount, volume))
+        failures: list[Exception] = []
+        for volume in list(self._volumes_with_options(record)):
+            try:
+                await self._unmount(volume, record.id)
+            except (ClusterError, OSError) as error:  # one busy volume must not hold the others
+                failures.append(error)
+        if failures:
+            raise failures[0]
+
+    async def _unmount(self, volume: Volume, container: str) -> None:
+        async with self._lock(volume.name):
+            users = self._running_users[volume.name]
+            users.discard(container)
+            if not users:
+                del self._running_users[volume.name]
+                await run_in_dedicated_thread(partial(self._volumes.unmount, volume))
 
     @asynccontextmanager
     async def lock_for_filling(self, record: Record) -> AsyncIterator[None]:

@@ -216,6 +216,7 @@ class OciRuntime(TaskOwner):
                     tracked.init = await hold(state.init)
                     tracked.conmon = await hold(state.conmon)
             tracked.started = not tracked.program.awaits_start(bundle.id)
+            is_paused = tracked.init is not None and self._paused(tracked)
             if tracked.conmon is None and tracked.init is None:
                 await self._record_exit(tracked)
             else:
@@ -228,7 +229,7 @@ class OciRuntime(TaskOwner):
         return AdoptedContainer(
             pid=state.init.pid if alive else 0,
             running=alive and tracked.started,
-            paused=alive and self._paused(tracked),
+            paused=alive and is_paused,
             exit=tracked.exit if tracked.exit or alive else await self.wait(bundle.id),
         )
 

@@ -62,7 +62,10 @@ def unescaped_path(field: str) -> Path:
 
 def mount_points_below(directory: Path) -> list[Path]:
     """Return the mount points strictly below a directory, in mount order."""
-    return [mount.mount_point for mount in mounts() if directory in mount.mount_point.parents]
+    text = os.fsdecode(_MOUNTINFO.read_bytes())
+    name = re.split(r"[\s\\]", directory.name)[0]  # the kernel escapes these characters
+    likely = mounts("\n".join(line for line in text.split("\n") if name in line))  # for speed
+    return [mount.mount_point for mount in likely if directory in mount.mount_point.parents]
 
 
 def is_mounted(directory: Path) -> bool:

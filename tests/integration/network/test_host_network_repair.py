@@ -2,13 +2,14 @@
 
 import os
 import re
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from agent.network.desired_state import Endpoint, PortBinding
 from agent.network.link_reconciler import LinkReconciler
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, Internal
 from tests.integration.network.lab import (
     ADDRESSES,
     ON_BRIDGE,
@@ -192,3 +193,17 @@ async def test_hundred_containers_leak_no_links_rules_or_descriptors(
         await net.detach(f"c{number}")
     await until(lambda: leftovers("a") == before)
     assert len(os.listdir("/proc/self/fd")) == descriptors
+
+
+@pytest.mark.release
+async def test_repeated_detach_frees_the_port_after_a_failure(networks: Networks) -> None:
+    host = networks["a"]
+    ports = [PortBinding(container_port=80, host_port=8080)]
+    await host.attach("old", ON_BRIDGE, ports)
+    failing = patch.object(host._reconciler, "_apply_rules", side_effect=OSError("no memory"))
+    with failing, pytest.raises(Internal):
+        await host.detach("old")
+    await host.detach("old")
+    new = await host.attach("new", ON_BRIDGE, ports)
+    async with serving(new.netns_path, "new"):
+        assert (await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080))[0] == "new"

@@ -2,19 +2,22 @@
 
 import asyncio
 import os
+import subprocess
 import threading
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
+from agent.disk.tree_removal import remove_tree
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint, Record
 from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import is_mounted
-from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
 from tests.containers import make_record
 
 pytestmark = pytest.mark.root
@@ -126,3 +129,61 @@ def test_invalid_volume_options_are_rejected(
     with pytest.raises(Unimplemented, match="quotas"):
         volumes.ensure("v", options={"size": "1g"})
     assert list(volumes) == []
+
+
+def test_rbind_volume_is_removed_without_its_sources_submount(tmp_path: Path) -> None:
+    source = tmp_path / "source"
+    for directory in (source, source / "disk"):
+        directory.mkdir()
+        libc.mount("none", directory, 0, "tmpfs", "")
+    try:
+        subprocess.run(["mount", "--make-rshared", source], check=True)
+        (source / "disk/kept").touch()
+        (tmp_path / "link").symlink_to(tmp_path)
+        volumes = Volumes(tmp_path / "link/volumes", SystemClock())
+        options = {"type": "none", "o": "rbind", "device": str(source)}
+        volumes.mount(volumes.ensure("v", options=options))
+        volumes.remove("v")
+        assert (source / "disk/kept").exists()
+        assert not os.listdir(volumes.directory)
+    finally:
+        libc.detach_mount(source)
+
+
+def test_nothing_is_deleted_through_a_mount_in_a_volume(
+    volumes: Volumes, tmp_path: Path
+) -> None:
+    source = tmp_path / "source"
+    source.mkdir()
+    (source / "kept").touch()
+    inner = Path(volumes.ensure("v").mountpoint, "a b/inner")
+    inner.mkdir(parents=True)
+    libc.mount(str(source), inner, libc.MS_BIND)
+    try:
+        with pytest.raises(Conflict, match="Unmount it first"):
+            volumes.remove("v")
+        with pytest.raises(OSError, match="still mounted"):
+            remove_tree(inner.parent)
+    finally:
+        libc.detach_mount(inner)
+    volumes.remove("v")
+    assert (source / "kept").exists()
+
+
+async def test_busy_volume_keeps_its_files_and_holds_no_other_volume(volumes: Volumes) -> None:
+    options = {"type": "tmpfs", "device": "tmpfs"}
+    busy, other = (volumes.ensure(name, options=options) for name in ("busy", "other"))
+    record = make_record(mounts=(*user_of(busy, "a").mounts, *user_of(other, "a").mounts))
+    mounts = VolumeMounts(volumes)
+    await mounts.mount(record)
+    held = os.open(f"{busy.mountpoint}/kept", os.O_CREAT)
+    try:
+        with pytest.raises(Conflict, match="could not be unmounted"):
+            await mounts.unmount(record)
+        assert not is_mounted(Path(other.mountpoint))
+        with pytest.raises(Conflict, match="could not be unmounted"):
+            volumes.remove("busy")
+        assert os.listdir(busy.mountpoint) == ["kept"]
+    finally:
+        os.close(held)
+        await mounts.unmount(record)

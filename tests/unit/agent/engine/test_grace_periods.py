@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from functools import wraps
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -54,7 +55,9 @@ class Worker(Process):
         old = self.container
         record = records.read(records.encode(old.record))
         self.container = Container(record, old.directory, old.bundle)
-        async with Lifecycle(self, self, self, None, EventBus(self.clock), self.clock) as made:
+        async with Lifecycle(
+            self, self, self, None, EventBus(self.clock), self.clock, None
+        ) as made:
             await made.adopt(self.container)
             yield made
 
@@ -164,3 +167,14 @@ async def test_stop_without_a_limit_does_not_keep_later_ones_waiting(
         await asyncio.sleep(18 * 60)
         await SECOND_STOPS[second](lifecycle, worker.container)
     assert worker.signals == [(TERM, 0), (KILL, 30)]
+
+
+@in_virtual_time
+async def test_stop_signal_that_was_not_sent_is_sent_by_the_next_stop(tmp_path: Path) -> None:
+    worker = Worker(tmp_path)
+    async with worker.agent() as lifecycle:
+        failing = patch.object(worker, "kill", side_effect=OSError("no memory"))
+        with failing, pytest.raises(OSError, match="no memory"):
+            await lifecycle.stop(worker.container)
+        await lifecycle.stop(worker.container)
+    assert worker.signals == [(TERM, 0), (KILL, 10)]

@@ -15,12 +15,14 @@ from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
 from agent.engine.lifecycle import Lifecycle
+from agent.engine.retries import Retries
 from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
 from agent.volumes import sources
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.programs import ProgramResult
 from shoal.model.errors import Conflict, Unavailable
 from tests.containers import make_container, make_plugins, make_record
@@ -39,6 +41,8 @@ class SlowStarter:
         if self.error is not None:
             raise self.error
 
+    clean_up_for_removal = clean_up
+
 
 class NoImages:
     async def release(self, owner: str) -> None:
@@ -53,6 +57,7 @@ class Bench:
         self.starter = SlowStarter()
         self.registry = Registry(random.Random(1))
         volumes = Volumes(path / "volumes", clock)
+        self.retries = Retries(HostProblems(path))
         self.lifecycle = Lifecycle(
             cast("Runtime", None),
             cast("ContainerStarter", self.starter),
@@ -63,9 +68,11 @@ class Bench:
                 volumes,
                 LogArchive(path / "logs", clock),
                 make_plugins(path),
+                self.retries,
             ),
             EventBus(clock),
             clock,
+            self.retries,
         )
         self.container = make_container(path, make_record(status="exited"))
         self.registry.add(self.container)
@@ -73,7 +80,7 @@ class Bench:
 
 async def test_removal_continues_when_caller_is_cancelled(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    async with bench.lifecycle:
+    async with bench.retries, bench.lifecycle:
         async with asyncio.TaskGroup() as group:
             call = group.create_task(bench.lifecycle.remove(bench.container))
             await bench.starter.asked.wait()
@@ -90,7 +97,7 @@ async def test_removal_continues_when_caller_is_cancelled(tmp_path: Path) -> Non
 
 async def test_ensure_removed_waits_for_a_slow_removal(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
-    async with bench.lifecycle, asyncio.TaskGroup() as group:
+    async with bench.retries, bench.lifecycle, asyncio.TaskGroup() as group:
         group.create_task(bench.lifecycle.remove(bench.container))
         await bench.starter.asked.wait()
         asyncio.get_running_loop().call_later(0.01, bench.starter.let.set)
@@ -101,7 +108,7 @@ async def test_ensure_removed_waits_for_a_slow_removal(tmp_path: Path) -> None:
 async def test_failed_removal_can_be_retried(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.starter.let.set()
-    async with bench.lifecycle:
+    async with bench.retries, bench.lifecycle:
         bench.starter.error = Unavailable("device or resource busy")
         with pytest.raises(Unavailable, match="busy"):
             await bench.lifecycle.remove(bench.container)
@@ -120,7 +127,7 @@ async def test_finished_at_is_never_before_started_at(tmp_path: Path) -> None:
     began = datetime(2026, 11, 25, 12, tzinfo=UTC)
     bench.container.change_state(status="running", started_at=began)
     ended = Exit(code=0, finished_at=began - timedelta(milliseconds=2))
-    async with bench.lifecycle:
+    async with bench.retries, bench.lifecycle:
         await bench.lifecycle._handle_end(bench.container, ended)
     assert bench.container.state.finished_at == began
 

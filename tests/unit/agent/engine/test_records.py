@@ -4,6 +4,7 @@ import json
 import resource
 import signal
 from pathlib import Path
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -135,3 +136,9 @@ def test_current_record_round_trips() -> None:
     )
     assert isinstance(record, Record)
     assert read(msgspec.json.encode(record)) == record
+
+
+def test_interrupted_first_write_leaves_no_record(tmp_path: Path) -> None:
+    with patch("os.fchmod", side_effect=SystemExit), pytest.raises(SystemExit):
+        records.save(tmp_path, make_record())
+    assert not (tmp_path / records.FILE_NAME).exists()

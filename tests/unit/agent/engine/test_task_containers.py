@@ -22,6 +22,7 @@ from agent.engine.engine import Engine
 from agent.engine.events import EventBus
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.restart_counts import RestartCounts
+from agent.engine.retries import Retries
 from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller
 from agent.runtime.runtime import Exit, Runtime
@@ -109,6 +110,7 @@ class Bench:
             cast("ContainerRemover", None),
             EventBus(self.process.clock),
             self.process.clock,
+            cast("Retries", None),
         )
         record = make_record(
             name="web.1.t",
