@@ -13,6 +13,7 @@ from agent.api import app, host_usage
 from agent.api.build.routes import Builds
 from agent.api.cluster import ClusterGateway
 from agent.api.floating_ip import FloatingIPHandlers
+from agent.api.images.name_checks import ManagerAdmission
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
 from agent.api.listeners.unix_sockets import ListeningSockets
@@ -123,6 +124,7 @@ async def build_agent(
     detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
     commands = JoinAndLeave(config.host, membership, detach, check)
     gateway = ClusterGateway(config.manager_socket, membership, commands)
+    images.names.connect(ManagerAdmission(gateway))
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     router.bind_all(RestoreHandlers(membership, commands, engine, config.manager_socket))

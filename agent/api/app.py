@@ -16,7 +16,6 @@ from agent.api.hidden_files import HiddenFileHandlers
 from agent.api.host_addresses import HostAddressHandlers
 from agent.api.host_paths import HostPathHandlers
 from agent.api.host_usage import HealthTrialHandlers
-from agent.api.images import name_checks
 from agent.api.images.commit_and_import import NewImageHandlers
 from agent.api.images.handlers import ImageHandlers
 from agent.api.images.pull_and_push import RegistryHandlers
@@ -60,10 +59,6 @@ def build(
 ) -> Router:
     """Return all routes; `subnet` is the `bridge` network's subnet and gateway."""
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
-    images.names.admit = partial(name_checks.admit_names, gateway)
-    images.names.admit_access = partial(name_checks.admit_access, gateway)
-    images.names.source_login = partial(name_checks.source_login, gateway)
-    images.names.admit_use = partial(name_checks.admit_use, gateway)
     caches = builds.cache_mounts
     new_images = NewImageHandlers(engine, ImageMaker(images, clock), images.names)
     local_networks = LocalNetworks(engine.networks, engine.registry, *subnet, clock)

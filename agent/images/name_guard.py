@@ -4,7 +4,8 @@ The manager must approve before a deployer changes an image name, and before an 
 privileged container or build uses one.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -13,18 +14,38 @@ from agent.images.image import Image, Origin
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.access.image_names import ImageAccess, NameChanges
 from shoal.model.apps.project_binds import is_upload_name
+from shoal.model.errors import Unavailable
 from shoal.model.git.grants import scope_in
 
 
+class ImageAdmission(Protocol):
+    """Decides about image names. The methods `admit_...` raise to refuse."""
+
+    async def admit_names(self, changes: NameChanges) -> None: ...
+
+    async def admit_use(self, image: str, use: str) -> None: ...
+
+    async def admit_access(self, access: ImageAccess) -> None: ...
+
+    async def source_login(self, repository: str) -> str: ...
+
+
 class NameGuard:
-    """Authorizes image name changes and uses through the `admit` callbacks."""
+    """Authorizes image name changes and uses. Until `connect`, each check refuses."""
 
     def __init__(self, catalog: Callable[[], Catalog]) -> None:
         self._catalog = catalog
-        self.admit: Callable[[NameChanges], Awaitable[None]] | None = None
-        self.admit_use: Callable[[str, str], Awaitable[None]] | None = None
-        self.admit_access: Callable[[ImageAccess], Awaitable[None]] | None = None
-        self.source_login: Callable[[str], Awaitable[str]] | None = None
+        self._connected: ImageAdmission | None = None
+
+    def connect(self, admission: ImageAdmission) -> None:
+        """Ask `admission` from now on. It needs the image store, and so is built later."""
+        self._connected = admission
+
+    @property
+    def _admission(self) -> ImageAdmission:
+        if self._connected is None:
+            raise Unavailable("the agent cannot check the rights to images yet: try again")
+        return self._connected
 
     async def checked(self, after: Catalog) -> Catalog:
         """Authorize a deployer's catalog changes, and mark new images as theirs."""
@@ -32,13 +53,14 @@ class NameGuard:
             return after
         before = self._catalog()
         old, new = _meanings(before), _meanings(after)
-        if self.admit is not None and (changed := old ^ new):
+        if changed := old ^ new:
             given = {tag for tag, _, origin in changed if origin is not Origin.REGISTRY}
             pulled = {tag for tag, _, _ in changed} - given
             made = [
                 f"{tag}@{digest}" for tag, digest, at in new - old if at is not Origin.REGISTRY
             ]
-            await self.admit(NameChanges(given=(*given,), pulled=(*pulled,), made=(*made,)))
+            changes = NameChanges(given=(*given,), pulled=(*pulled,), made=(*made,))
+            await self._admission.admit_names(changes)
         records = after.records.items()
         return Catalog(
             {key: _marked(before.records.get(key), record) for key, record in records}
@@ -46,27 +68,31 @@ class NameGuard:
 
     async def check_push(self, name: str, digest: str = "") -> None:
         """Authorize a deployer's push: it can use the host's login and affects other hosts."""
-        if self.admit is not None and caller_is_limited():
+        if caller_is_limited():
             made = (f"{name}@{digest}",) if digest else ()
-            await self.admit(NameChanges(given=(name,), made=made))
+            await self._admission.admit_names(NameChanges(given=(name,), made=made))
 
     async def record_upload(self, image: str) -> None:
         """Tell the manager that the caller's apps own these uploaded files."""
-        if self.admit is not None and caller_apps():
-            await self.admit(NameChanges(made=(image,)))
+        if caller_apps():
+            await self._admission.admit_names(NameChanges(made=(image,)))
 
     async def check_access(self, image: str, login: str) -> None:
         """Authorize the use of an image by a caller who is limited to apps."""
-        if self.admit_access is not None:
-            await self.admit_access(ImageAccess(image=image, login=login))
+        await self._admission.admit_access(ImageAccess(image=image, login=login))
+
+    async def source_login(self, repository: str) -> str:
+        """Return the login that the calling git job's source has, or ""."""
+        return await self._admission.source_login(repository)
 
     async def check_use(self, text: str, use: str) -> None:
         """Keep admins, and git jobs with grants, from a name that a deployer has set here."""
-        if self.admit_use is None or (caller_is_limited() and not scope_in(caller_apps())):
+        if caller_is_limited() and not scope_in(caller_apps()):
             return
         record, name = self._catalog().find(text)
         if name is not None and name.tag is not None:
-            await self.admit_use(replace(name, digest=name.digest or record.manifest).full, use)
+            pinned = replace(name, digest=name.digest or record.manifest)
+            await self._admission.admit_use(pinned.full, use)
 
 
 def is_loaded_by_admin(image: Image) -> bool:

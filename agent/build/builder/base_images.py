@@ -69,9 +69,9 @@ class BaseImages:
         await self._images.names.check_access(reference.familiar, login)
 
     async def _login(self, image: Reference) -> RegistryAuth | None:
-        registry, ask = image.domain, self._images.names.source_login
-        if ask is not None and scope_in(caller_apps()):
-            return decode_auth(await ask(image.name))
+        registry = image.domain
+        if scope_in(caller_apps()):
+            return decode_auth(await self._images.names.source_login(image.name))
         if self._request.credentials is not None:
             return await self._request.credentials(registry)
         return auth_for(registry, self._request.auths)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -112,6 +113,7 @@ async def test_steps_of_earlier_versions_are_not_used(
 async def test_admin_build_does_not_reuse_deployer_steps(
     images: ImageStore, maker: ImageMaker
 ) -> None:
+    images.names.connect(AsyncMock())
     first = await maker.make(step(None, "a"), None)
     with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role="deployer")):
         second = await maker.make(step(first, "b"), None)

@@ -1,10 +1,10 @@
 """The images that a build starts from."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 from agent.build.builder.base_images import BaseImages
 from agent.build.builder.request import BuildRequest
-from agent.images.catalog import Catalog
 from agent.images.image import Image, ImageConfig
 from agent.images.name_guard import NameGuard
 
@@ -21,7 +21,7 @@ class _Store:
         self.image = image
         self.pulled: list[str] = []
         self.trust = _Trust()
-        self.names = NameGuard(lambda: Catalog({}))
+        self.names = AsyncMock(NameGuard)
 
     def find(self, _: str) -> Image:
         return self.image
