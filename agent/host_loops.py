@@ -45,6 +45,7 @@ def host_loops(parts: AgentParts) -> list[Loop]:
     return [
         Loop(MEMBERSHIP, parts.membership.run),
         Loop("replicated volumes", parts.nodes.replication.run),
+        Loop("room for copies", parts.nodes.replication.watch_capacity, period=5),
         Loop("state files", parts.files.run),
         Loop("shares", partial(watch_container_shares, engine)),
         Loop(

@@ -5,7 +5,7 @@ A loop simply raises, and must be safe to enter again. docs/design/host.md has t
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.package_builds import is_on_trial
 from shoal.model.api.host_problems import HostProblem, Remedy
@@ -24,14 +25,21 @@ _log = structlog.get_logger(__name__)
 
 _OF_LOOP = "loop/"
 _FAILURES = 5
+_PASSING_SECONDS = 8.0
+"""Longer than a short host error, and shorter than a new build must serve to be kept."""
 _STEADY_SECONDS = 15.0
+_NAMED = 3
+
+HOST_ERRORS = (OSError, RuntimeError, MemoryError)
+"""Python raises `RuntimeError` if a thread cannot start."""
 
 
 class Loop(Struct, frozen=True):
     """Background work of the agent. If `run` returns, the work is done.
 
     Attributes:
-        name: unique on the host; users see it in the problem.
+        name: users see it in the problem, which all loops of that name share.
+        of: the container, task or address that it works for, if several loops have its name.
         period: the seconds that `run` may wait before it has tried all its work.
         passes: errors that are a result for the caller, and no failure.
         fails_upgrade: whether a new build in which it fails is given up.
@@ -42,7 +50,8 @@ class Loop(Struct, frozen=True):
     period: float = 0.0
     passes: tuple[type[Exception], ...] = ()
     fails_upgrade: bool = True
-    backoff: Backoff = Backoff(first=0.2, cap=10.0)
+    backoff: Backoff = Backoff(first=0.2, cap=5.0)
+    of: str = ""
 
 
 RunLoop = Callable[[Loop], Coroutine[Any, Any, None]]
@@ -63,6 +72,7 @@ class LoopRunner:
 
     def __init__(self, run_directory: Path | str) -> None:
         self._problems = HostProblems(run_directory)
+        self._failing: dict[str, _Problem] = {}
         self._supervisor = LoopSupervisor(random.SystemRandom())
 
     def end_earlier_problems(self) -> None:
@@ -71,70 +81,96 @@ class LoopRunner:
 
     async def run(self, loop: Loop) -> None:
         """Run until the loop returns, raises what it `passes`, or is cancelled."""
-        failures = _Failures(loop, self._problems)
+        problem = self._failing.setdefault(loop.name, _Problem(loop.name, self._problems))
+        failures = _Failures(loop, problem)
+        title = f"{loop.name} of {loop.of}" if loop.of else loop.name
         try:
             await self._supervisor.run_until_done(
-                loop.name, failures.attempt, failures.policy, failures.add
+                title, failures.attempt, failures.policy, failures.add
             )
         finally:
-            failures.end_problem()
+            problem.remove(failures)
 
 
 class _Failures:
-    """The failures of one loop, and its problem."""
+    """The failures in a row of one loop."""
 
-    def __init__(self, loop: Loop, problems: HostProblems) -> None:
+    def __init__(self, loop: Loop, problem: "_Problem") -> None:
         steady = loop.period + _STEADY_SECONDS
         self.policy = RestartPolicy(backoff=loop.backoff, healthy_after=steady)
-        self._loop = loop
-        self._problems = problems
-        self._is_reported = False
-        self._ending: asyncio.TimerHandle | None = None
+        self.loop = loop
+        self.cause = ""
+        self._problem = problem
+        self._since = 0.0
 
     async def attempt(self) -> None:
-        if self._is_reported:
-            self._end_problem_in(self.policy.healthy_after)
+        if not self.cause:
+            return await self.loop.run()
+        steady = asyncio.get_running_loop().call_later(
+            self.policy.healthy_after, self._problem.remove, self
+        )
         try:
-            await self._loop.run()
+            await self.loop.run()
         finally:
-            if self._ending is not None:
-                self._ending.cancel()
+            steady.cancel()
 
     def add(self, error: Exception, in_a_row: int) -> None:
-        loop, first = self._loop, first_of(error)
-        if ExceptionGroup("", [error]).subgroup((BrokenBuild, *loop.passes)):
+        loop, first = self.loop, first_of(error)
+        passing: tuple[type[Exception], ...] = (BrokenBuild, *loop.passes)
+        if ExceptionGroup("", [error]).subgroup(passing):
             raise error
-        may_pass = isinstance(first, OSError | ClusterError)
-        cause = (str(first).rstrip(".") if may_pass else "") or repr(first)
-        if may_pass and in_a_row < _FAILURES:
-            return
-        if loop.fails_upgrade and is_on_trial():
-            raise BrokenBuild(f'"{loop.name}" fails in the new build: {cause}') from error
-        if in_a_row >= _FAILURES:
-            self._is_reported = True
-            self._problems.report(_problem(loop.name, cause))
+        if in_a_row == 1:
+            self._since = monotonic()
+        lasts = in_a_row >= _FAILURES and monotonic() - self._since >= _PASSING_SECONDS
+        may_pass = isinstance(first, (*HOST_ERRORS, ClusterError))
+        self.cause = (str(first).rstrip(".") if may_pass else "") or repr(first)
+        if (lasts or not may_pass) and loop.fails_upgrade and is_on_trial():
+            raise BrokenBuild(f'"{loop.name}" fails in the new build: {self.cause}') from error
+        if lasts:
+            self._problem.add(self)
 
-    def end_problem(self) -> None:
-        if not self._is_reported:
-            return
+
+class _Problem:
+    """The problem of all loops with one name. What cannot be recorded is tried again."""
+
+    def __init__(self, name: str, problems: HostProblems) -> None:
+        self._name = name
+        self._problems = problems
+        self._failing: dict[_Failures, None] = {}
+        self._retry: asyncio.TimerHandle | None = None
+
+    def add(self, failures: _Failures) -> None:
+        self._failing[failures] = None
+        self._record()
+
+    def remove(self, failures: _Failures) -> None:
+        if failures in self._failing:
+            del self._failing[failures]
+            self._record()
+
+    def _record(self) -> None:
+        if self._retry is not None:
+            self._retry.cancel()
         try:
-            self._problems.end(_OF_LOOP + self._loop.name)
-        except OSError as error:
-            _log.warning("cannot end a problem yet", loop=self._loop.name, reason=str(error))
-            self._end_problem_in(_STEADY_SECONDS)
-        else:
-            self._is_reported = False
-
-    def _end_problem_in(self, seconds: float) -> None:
-        self._ending = asyncio.get_running_loop().call_later(seconds, self.end_problem)
+            if self._failing:
+                self._problems.report(_problem(self._name, list(self._failing)))
+            else:
+                self._problems.end(_OF_LOOP + self._name)
+        except HOST_ERRORS as error:
+            _log.warning("cannot record a problem yet", loop=self._name, reason=str(error))
+            self._retry = asyncio.get_running_loop().call_later(_STEADY_SECONDS, self._record)
 
 
-def _problem(name: str, cause: str) -> HostProblem:
+def _problem(name: str, failing: Sequence[_Failures]) -> HostProblem:
+    owners = [failures.loop.of for failures in failing if failures.loop.of]
+    more = f" and {len(owners) - _NAMED} more" if len(owners) > _NAMED else ""
+    affected = f"It fails for {', '.join(owners[:_NAMED])}{more}. " if owners else ""
     return HostProblem(
         id=_OF_LOOP + name,
         kind=ProblemKind.CRASH_LOOP,
         severity=Severity.ERROR,
         title=f"A part of Shoal's agent keeps failing: {name}",
-        reason=f"Its last error: {cause}. The agent keeps trying, and containers keep running.",
+        reason=f"{affected}Its last error: {failing[0].cause}. The agent keeps trying, and"
+        " containers keep running.",
         remedies=(Remedy(label="Read the log", command="journalctl -u shoal -n 200"),),
     )

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 from functools import partial
 
@@ -26,16 +26,17 @@ from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.backups.leftovers import remove_leftovers
-from agent.cluster.cluster_agent_factory import ClusterAgentFactory
+from agent.cluster.cluster_agent_factory import ClusterAgentFactory, NodeHost
+from agent.cluster.current_node import CurrentNode
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
-from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.machine_reboot import find_obstacle, reboot_machine
+from agent.cluster.manager_contacts import ManagerContacts
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
-from agent.engine.engine import Engine, EngineSettings
+from agent.engine.engine import Engine, EngineLinks, EngineSettings
 from agent.git.leftovers import remove_git_jobs
 from agent.images.store import ImageStore
 from agent.loops import LoopRunner
@@ -99,38 +100,39 @@ async def build_agent(
     config: AgentConfig, supervisor: SupervisorClient | None, stack: AsyncExitStack
 ) -> AgentParts:
     """Start all parts in dependency order; `stack` stops them in reverse."""
-    clock, loops = SystemClock(), LoopRunner(config.run)
+    clock, loops, node = SystemClock(), LoopRunner(config.run), CurrentNode()
     loops.end_earlier_problems()
-    mesh = await stack.enter_async_context(Mesh(config.host).running())
+    changed = node.description_changed
+    mesh = await stack.enter_async_context(Mesh(config.host, loops.run, changed).running())
     hierarchies, files = cgroups.detect(), _state_files(config)
-    images = ImageStore(config.images, clock, image_settings(config.host), files)
+    images = ImageStore(config.images, clock, image_settings(config.host), files, node.images)
     await images.open()
     dns, sockets = await _take_descriptors(supervisor, stack)
     discovery = DnsServiceDiscovery(dns)
-    network = await _start_network(config, discovery, clock, stack)
+    network = await _start_network(config, discovery, changed, clock, stack)
     runtimes = installed_runtimes(config.host.default_runtime, hierarchies)
     settings = engine_settings(config, hierarchies, tuple(runtimes))
-    engine = await _start_engine(config, settings, runtimes, images, network, files, stack)
-    nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
-    membership = HostCluster(config.host, supervisor, mesh, nodes.make, clock, nodes.rng)
-    endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
-    (replication := nodes.replication).follow(membership)
-    _connect(engine, images, network, membership, discovery, endpoints)
+    endpoints = HostNetworkEndpoints(node, network.wait_for_network)
+    links = _engine_links(node, files, loops, discovery, endpoints)
+    engine = await _start_engine(config, settings, runtimes, images, network, links, stack)
+    nodes = ClusterAgentFactory(
+        NodeHost(config, engine, images, network, mesh, files, changed, loops.run, clock)
+    )
+    membership = HostCluster(config.host, supervisor, mesh, node, nodes, loops.run, clock)
     await membership.restore()
     await engine.managed_plugins.open(plugin_settings(config, settings), images, stack)
-    await _adopt_containers(engine, dns, images, replication)
+    await _adopt_containers(engine, dns, images, nodes.replication)
     background = await stack.enter_async_context(asyncio.TaskGroup())
     host = host_info(config, settings.host_features, runtimes, clock)
     detach, check = engine.network_endpoints.leave_cluster, network.peer_probe.require_path_to
     commands = JoinAndLeave(config.host, membership, detach, check)
-    gateway = ClusterGateway(config.manager_socket, membership, commands)
-    images.names.connect(ManagerAdmission(gateway))
+    gateway = _gateway(config, membership, commands, images)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     router.bind_all(RestoreHandlers(membership, commands, engine, config.manager_socket))
     router.bind_all(*_node_handlers(config, nodes, membership, commands, gateway))
-    router.bind_lazily("replication", partial(_load_peer_handlers, replication))
-    server, activity = await _api_server(config, engine, images, network, router, stack)
+    router.bind_lazily("replication", partial(_load_peer_handlers, nodes.replication))
+    server, activity = await _api_server(config, engine, images, network, router, loops, stack)
     return AgentParts(
         config=config,
         clock=clock,
@@ -156,6 +158,34 @@ async def build_agent(
 
 def _state_files(config: AgentConfig) -> StateFiles:
     return StateFiles(config.run / "unwritten", DamagedFiles(config.state, config.run))
+
+
+def _engine_links(
+    node: CurrentNode,
+    files: StateFiles,
+    loops: LoopRunner,
+    dns: DnsServiceDiscovery,
+    endpoints: HostNetworkEndpoints,
+) -> EngineLinks:
+    return EngineLinks(
+        files=files,
+        run_loop=loops.run,
+        dns=dns,
+        endpoints=endpoints,
+        in_cluster=node.is_in_cluster,
+        assignments=node.assignments,
+        report_changed=node.description_changed,
+    )
+
+
+def _gateway(
+    config: AgentConfig, membership: HostCluster, commands: JoinAndLeave, images: ImageStore
+) -> ClusterGateway:
+    """Return the way to this host's manager, which also decides about image names."""
+    why_no_quorum = ManagerContacts(membership).why_no_quorum
+    gateway = ClusterGateway(config.manager_socket, membership, commands, why_no_quorum)
+    images.names.connect(ManagerAdmission(gateway))
+    return gateway
 
 
 def _node_handlers(
@@ -200,19 +230,24 @@ async def _start_engine(
     runtimes: Mapping[str, str],
     images: ImageStore,
     network: HostNetwork,
-    files: StateFiles,
+    links: EngineLinks,
     stack: AsyncExitStack,
 ) -> Engine:
     clock = SystemClock()
-    volumes = Volumes(config.volumes, clock, files.damaged)
+    changed = partial(asyncio.get_running_loop().call_soon_threadsafe, links.report_changed)
+    volumes = Volumes(config.volumes, clock, links.files.damaged, changed)
     runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
     return await stack.enter_async_context(
-        Engine(settings, runtime, images, network, volumes, files, clock)
+        Engine(settings, runtime, images, network, volumes, links, clock)
     )
 
 
 async def _start_network(
-    config: AgentConfig, discovery: DnsServiceDiscovery, clock: Clock, stack: AsyncExitStack
+    config: AgentConfig,
+    discovery: DnsServiceDiscovery,
+    changed: Callable[[], None],
+    clock: Clock,
+    stack: AsyncExitStack,
 ) -> HostNetwork:
     network = HostNetwork(
         prefix=config.link_prefix,
@@ -221,6 +256,7 @@ async def _start_network(
         mtu=config.host.mtu,
         forwarding_filter=forwarding_filter_of(config.host),
         clock=clock,
+        report_changed=changed,
     )
     await network.start()
     stack.push_async_callback(network.stop)
@@ -249,6 +285,7 @@ async def _api_server(
     images: ImageStore,
     network: HostNetwork,
     router: Router,
+    loops: LoopRunner,
     stack: AsyncExitStack,
 ) -> tuple[EngineServer, RecentActivity]:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
@@ -273,31 +310,9 @@ async def _api_server(
     server = EngineServer(router, identify=peers.identify, run_handler=recorder.run)
     await stack.enter_async_context(server)
     await stack.enter_async_context(
-        TcpAccess(config.host, config.socket, peers.on_tcp, SystemClock())
+        TcpAccess(config.host, config.socket, peers.on_tcp, SystemClock(), loops.run)
     )
     return server, activity
-
-
-def _connect(
-    engine: Engine,
-    images: ImageStore,
-    network: HostNetwork,
-    membership: HostCluster,
-    dns: DnsServiceDiscovery,
-    endpoints: HostNetworkEndpoints,
-) -> None:
-    """Give the engine and the image store access to DNS and the cluster."""
-    images.other_hosts.find_cluster = lambda: _cluster_images(membership)
-    engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
-    engine.networks.in_cluster = lambda: membership.identity is not None
-    engine.networks.assignments = membership.last_assignments
-    membership.remove_task_containers = engine.remove_task_containers
-    membership.routes = lambda: network.routes
-
-
-def _cluster_images(membership: HostCluster) -> NodeImages | None:
-    agent = membership.agent
-    return agent.images if agent is not None else None
 
 
 async def open_sockets(parts: AgentParts, stack: AsyncExitStack) -> None:

@@ -49,7 +49,7 @@ def make_plugins(directory: Path) -> HostPlugins:
         StateFiles(directory / "new"),
     )
     locations = [Location(directory / "plugins", fifos=directory / "logging")]
-    return HostPlugins(directory, locations, volumes, files, SystemClock())
+    return HostPlugins(directory, locations, volumes, files, SystemClock(), lambda: None)
 
 
 @asynccontextmanager

@@ -127,7 +127,11 @@ class ClusterGateway:
     """
 
     def __init__(
-        self, socket: Path, membership: Membership, commands: MembershipCommands
+        self,
+        socket: Path,
+        membership: Membership,
+        commands: MembershipCommands,
+        why_no_quorum: Callable[[], Awaitable[str]] | None = None,
     ) -> None:
         self._manager = UnixClient(LOCAL_MANAGER, socket, caller_headers)
         self._locked_manager = UnixClient(
@@ -136,7 +140,7 @@ class ClusterGateway:
         self._run_directory = socket.parent
         self._membership = membership
         self._commands = commands
-        self.why_no_quorum: Callable[[], Awaitable[str]] | None = None
+        self.why_no_quorum = why_no_quorum
 
     def node_images(self) -> NodeImages:
         """Return how this node's tasks get their images."""

@@ -28,7 +28,6 @@ class QuorumHandlers:
         self._membership = membership
         self._gateway = gateway
         self._contacts = ManagerContacts(membership)
-        gateway.why_no_quorum = self._contacts.why_no_quorum
 
     @handles(shoal_routes.HOST_STORE)
     async def store(self, call: Call) -> web.StreamResponse:

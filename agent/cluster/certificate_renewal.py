@@ -25,11 +25,12 @@ class CertificateClient:
         self,
         current: CurrentIdentity,
         managers: Callable[[], Sequence[str]],
+        end_session: Callable[[ClusterError], None],
         clock: Clock,
     ) -> None:
         self._current = current
         self._managers = managers
-        self.end_session: Callable[[ClusterError], None] = lambda _: None
+        self._end_session = end_session
         self._clock = clock
 
     async def renew(self, csr_pem: bytes) -> IssuedCertificate:
@@ -77,7 +78,7 @@ class CertificateClient:
                 continue
             except PermissionDenied:
                 # It renews no node that is connected, and a session outlives a certificate.
-                self.end_session(Unavailable("this node's certificate is not valid now"))
+                self._end_session(Unavailable("this node's certificate is not valid now"))
                 raise
             if self._current.get() is invalid:
                 self._current.replace(renewed)

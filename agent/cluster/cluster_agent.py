@@ -17,9 +17,10 @@ import structlog
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import without_secrets
 from agent.cluster.manager_choice import KnownManagers
-from agent.cluster.session import MessageStream, Session
+from agent.cluster.session import Description, MessageStream, Session
 from agent.cluster.shutdown_wait import ShutdownWait
 from agent.cluster.worker import Worker
+from agent.loops import Loop, RunLoop
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.pki.certificates import Role
@@ -34,11 +35,8 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.ids import NodeID
-from shoal.model.mesh import MeshReport
-from shoal.model.objects import NodeReport
-from shoal.model.shutdowns import MOVE_SECONDS, MachineReport
+from shoal.model.shutdowns import MOVE_SECONDS
 from shoal.model.stored_causes import Why, parse_cause
-from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
 
@@ -92,54 +90,56 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
+class NodeLinks(msgspec.Struct, frozen=True, kw_only=True):
+    """What a `ClusterAgent` needs from its host.
+
+    Attributes:
+        connect: connects to a manager.
+        direct: maps a manager's advertised address to the one to connect to.
+        own_manager: the address that this host's manager advertises, if the node has that role.
+        describe: called for each session and each status; call `description_changed` after a
+            change.
+        on_assignments: called with new assignments after they were applied.
+        on_admission: called with True when a session opens, and False if this machine may be a
+            copy.
+        images: gets images from other hosts; None for a node without an image store.
+    """
+
+    connect: Connect
+    direct: Callable[[str], str]
+    own_manager: str
+    describe: Callable[[], Description]
+    on_assignments: Callable[[Assignments], None]
+    on_admission: Callable[[bool], None]
+    images: NodeImages | None
+    run_loop: RunLoop
+
+
 class ClusterAgent:
     """Keeps this node's session with a manager, and runs the tasks assigned to it.
 
     Args:
         current: this node's identity.
         worker: runs the tasks.
-        connect: connects to a manager.
         managers: the managers to try first if the journal has none.
-        describe: returns this node's description; called for each session and each status.
+        links: connects it to its host.
         rng: chooses managers and adds jitter to delays.
-        on_assignments: called with new assignments after they were applied.
     """
 
     def __init__(
         self,
         current: CurrentIdentity,
         worker: Worker,
-        connect: Connect,
         managers: Sequence[ManagerAddress],
-        describe: Callable[[], NodeReport],
+        links: NodeLinks,
         rng: random.Random,
-        on_assignments: Callable[[Assignments], None] | None = None,
     ) -> None:
         self._current = current
         self._worker = worker
-        self._connect = connect
         self._first_managers = tuple(managers)
         self._managers = KnownManagers(managers)
-        self.own_manager = ""
-        """The address that this host's manager advertises, if the node has that role."""
-        self.direct: Callable[[str], str] = str
-        """Maps a manager's advertised address to the one to connect to."""
-        self._describe = describe
+        self._links = links
         self._rng = rng
-        self._on_assignments_applied = on_assignments
-        self.volumes: Callable[[], HostVolumes | None] = lambda: None
-        self.routes: Callable[[], Sequence[str]] = tuple
-        """Returns the host's own routes; called as often as `describe`."""
-        self.mesh_report: Callable[[], MeshReport | None] = lambda: None
-        """Called as often as `describe`; call `description_changed` after a change."""
-        self.machine: Callable[[], MachineReport | None] = lambda: None
-        """Like `mesh_report`."""
-        self.images: NodeImages | None = None
-        """Gets images from other hosts."""
-        self.on_denial: Callable[[], None] = lambda: None
-        """Called when the managers deny that this node is a member."""
-        self.on_admission: Callable[[bool], None] = lambda _: None
-        """Called with True when a session opens, and False if this machine may be a copy."""
         self._session: Session | None = None
         self._shutdown = ShutdownWait()
         self._current_manager = ""
@@ -153,6 +153,11 @@ class ClusterAgent:
         return self._worker
 
     @property
+    def images(self) -> NodeImages | None:
+        """Gets images from other hosts."""
+        return self._links.images
+
+    @property
     def is_current(self) -> bool:
         """Whether this node has a session, and its network and routes are from that session."""
         return self._session is not None and self._session.has_applied
@@ -162,7 +167,7 @@ class ClusterAgent:
         """Whether the last known managers include another node, or one with an unknown ID."""
         state = self.state()
         return any(
-            manager.node_id != state.node_id and manager.address != self.own_manager
+            manager.node_id != state.node_id and manager.address != self._links.own_manager
             for manager in state.managers
         )
 
@@ -192,7 +197,7 @@ class ClusterAgent:
         The session's manager is first: it is known to respond, and sessions are balanced.
         """
         known = sorted(self._candidates().addresses(), key=lambda a: a != self._current_manager)
-        return tuple(map(self.direct, known))
+        return tuple(map(self._links.direct, known))
 
     def _candidates(self) -> KnownManagers:
         """Return the known managers, and this node's own.
@@ -200,8 +205,8 @@ class ClusterAgent:
         The assignments may be older than its promotion or its address, and all that they name
         may be lost.
         """
-        if self.own_manager and self._current.get().role is Role.MANAGER:
-            self._managers.add(self.own_manager)
+        if self._links.own_manager and self._current.get().role is Role.MANAGER:
+            self._managers.add(self._links.own_manager)
         return self._managers
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
@@ -233,7 +238,7 @@ class ClusterAgent:
             stamp=self._worker.stamp,
             assignments=without_secrets(self._worker.assignments),
             statuses=self._worker.statuses(),
-            report=self._describe(),
+            report=self._links.describe().report,
             manager=self._current_manager,
         )
 
@@ -243,7 +248,7 @@ class ClusterAgent:
             self._session.wake()
 
     async def wait_for_moves(self, seconds: float = MOVE_SECONDS) -> bool:
-        """Report the shutdown that `machine` now describes, and wait until tasks have moved.
+        """Report the shutdown that the description now has, and wait until tasks have moved.
 
         Returns False if the time is up.
         """
@@ -264,14 +269,15 @@ class ClusterAgent:
                 `leave`.
             AlreadyExists: another machine is this node.
         """
+        refusals = (PermissionDenied, AlreadyExists)
+        session = Loop("session", self._keep_session, passes=refusals, backoff=RECONNECT)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._worker.run(), name="worker")
-                await self._keep_session()
+                await self._links.run_loop(session)
         except ExceptionGroup as group_error:
             for error in group_error.exceptions:
-                if isinstance(error, PermissionDenied | AlreadyExists):
-                    self.on_denial()
+                if isinstance(error, refusals):
                     raise type(error)(str(error)) from group_error
             raise
 
@@ -321,20 +327,22 @@ class ClusterAgent:
             self._error = "no manager is known"
             return False
         # A separate task, because a failing session may swallow a simultaneous cancellation.
-        async with asyncio.TaskGroup() as group:
-            running = self._run_session_until_renewed(address, identity, time_limit)
-            session = group.create_task(running, name="session")
+        try:
+            async with asyncio.TaskGroup() as group:
+                running = self._run_session_until_renewed(address, identity, time_limit)
+                session = group.create_task(running, name="session")
+        finally:
+            opened = self._current_manager != ""
+            self._current_manager, self._session = "", None
+            self._shutdown.session_ended()
         error = session.result()
-        opened = self._current_manager != ""
-        self._current_manager, self._session = "", None
-        self._shutdown.session_ended()
         if error is None:
             return opened
         self._managers.failed(address)
         self._error = str(error)
         _log.warning("session ended", manager=address, opened=opened, reason=str(error))
         if parse_cause(self._error).kind is Why.MAY_BE_COPY:
-            self.on_admission(False)
+            self._links.on_admission(False)
         if isinstance(error, AlreadyExists):
             raise error
         if isinstance(error, PermissionDenied):
@@ -351,7 +359,8 @@ class ClusterAgent:
         async with stoppable_group() as group:
             group.start(self._until_renewed(identity, group.stop), name="renewed")
             try:
-                async with self._connect(self.direct(address), identity, time_limit) as stream:
+                direct = self._links.direct(address)
+                async with self._links.connect(direct, identity, time_limit) as stream:
                     await self._exchange_messages(stream, address, time_limit)
             except ClusterError as error:
                 failure = error
@@ -365,15 +374,11 @@ class ClusterAgent:
             stream,
             _AssignmentListener(self._worker, self._on_assignments),
             self._worker.reports,
-            self._describe,
+            self._links.describe,
             lambda identity: self._on_open(address, identity),
             time_limit,
-            self.routes,
+            self._shutdown.answered,
         )
-        self._session.volumes = self.volumes
-        self._session.mesh_report = self.mesh_report
-        self._session.machine = self.machine
-        self._session.on_shutdown_answer = self._shutdown.answered
         await self._session.run()
 
     async def _until_renewed(self, identity: Identity, stop: Callable[[], None]) -> None:
@@ -391,13 +396,12 @@ class ClusterAgent:
             0,
         )
         _log.info("session opened", manager=address, session=session)
-        self.on_admission(True)
+        self._links.on_admission(True)
 
     def _on_assignments(self, assignments: Assignments) -> None:
         # The worker's list: `follow` may have replaced it while these were applied.
         self._managers.replace(self._worker.assignments.managers.managers)
-        if self._on_assignments_applied is not None:
-            self._on_assignments_applied(assignments)
+        self._links.on_assignments(assignments)
 
 
 class _AssignmentListener:

@@ -1,23 +1,24 @@
 """Builds a `ClusterAgent` for `host_cluster` from this host's engine, images and network."""
 
-import asyncio
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.cluster_agent import ClusterAgent, NodeLinks
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import Journal
 from agent.cluster.machine import MachineDescriber
 from agent.cluster.network import HostClusterNetwork
 from agent.cluster.node_description import NodeDescriber
+from agent.cluster.session import Description
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.wake_calls import wake_service
-from agent.cluster.worker import Worker
+from agent.cluster.worker import Worker, WorkerLinks
 from agent.config import AgentConfig
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.disk.state_files import StateFiles
@@ -29,6 +30,8 @@ from agent.floating_ip.task_controller import KeepalivedControllers
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
 from agent.ingress.proxy_tasks import ProxyTasks
+from agent.loops import RunLoop
+from agent.mesh.host_mesh import Mesh
 from agent.network.host_network import HostNetwork
 from shoal.common.clock import Clock
 from shoal.common.cluster.advertise import mesh_address
@@ -53,28 +56,32 @@ class InMemorySecrets:
         self.dependencies.update(assignments)
 
 
-class ClusterAgentFactory:
-    """Makes a `ClusterAgent` each time this host joins a cluster."""
+class NodeHost(Struct, frozen=True):
+    """The parts of this host that its node uses. `changed` wakes the node's session."""
 
-    def __init__(
-        self,
-        config: AgentConfig,
-        engine: Engine,
-        images: ImageStore,
-        network: HostNetwork,
-        files: StateFiles,
-        clock: Clock,
-    ) -> None:
-        self._files = files
+    config: AgentConfig
+    engine: Engine
+    images: ImageStore
+    network: HostNetwork
+    mesh: Mesh
+    files: StateFiles
+    changed: Callable[[], None]
+    run_loop: RunLoop
+    clock: Clock
+
+
+class ClusterAgentFactory:
+    """Makes a `ClusterAgent` each time this host joins a cluster. Implements `Nodes`."""
+
+    def __init__(self, host: NodeHost) -> None:
+        config = self._config = host.config
         self.floating = FloatingHost(config.run, config.host.link_prefix)
-        self.replication = HostReplication(config, engine.replicated)
+        self.replication = HostReplication(config, host.engine.replicated, host.changed)
         self.machine = MachineDescriber(config.run)
-        self._config = config
-        self._engine = engine
-        self._images = images
-        self._network = network
-        self._clock = clock
-        self.rng = random.Random()  # noqa: S311 - spreads delays, guards nothing
+        self._engine, self._images, self._network = host.engine, host.images, host.network
+        self._mesh, self._files = host.mesh, host.files
+        self._run_loop, self._clock = host.run_loop, host.clock
+        self._rng = random.Random()  # noqa: S311 - spreads delays, guards nothing
 
     def make(
         self,
@@ -82,8 +89,8 @@ class ClusterAgentFactory:
         current: CurrentIdentity,
         managers: Sequence[ManagerAddress],
         on_assignments: Callable[[Assignments], None],
+        on_admission: Callable[[bool], None],
     ) -> ClusterAgent:
-        """Return the agent for the cluster that the identity belongs to."""
         in_memory_secrets = InMemorySecrets(
             Credentials(), SecretsAndConfigs(self._config.run / "payloads")
         )
@@ -104,44 +111,50 @@ class ClusterAgentFactory:
             self._network,
             lambda service: wake_service(agent, current, service),
         )
-        worker: Worker = Worker(
-            Journal(self._config.state, self._files),
-            self._with_keepalived(proxies, controllers, lambda: agent),
-            in_memory_secrets,
-            self._cluster_network(host, current.get().node_id),
-            Reports(),
-            self._clock,
-            self.rng,
+        driven = WorkerLinks(
+            payloads=in_memory_secrets,
+            network=self._cluster_network(host, current.get().node_id),
+            proxies=proxies,
+            assign_volumes=partial(task_volumes.assign, self._engine),
+            assign_replication=self.replication.assign,
+            run_loop=self._run_loop,
         )
-        worker.proxies = proxies
-        worker.assign_volumes = partial(task_volumes.assign, self._engine)
-        agent = ClusterAgent(
-            current,
-            worker,
-            connect_to_manager,
-            managers,
-            NodeDescriber(host, self._network, current, self._engine.plugins).report,
-            self.rng,
-            on_assignments,
+        journal = Journal(self._config.state, self._files)
+        tasks = self._with_keepalived(proxies, controllers, lambda: agent)
+        worker: Worker = Worker(journal, tasks, driven, Reports(), self._clock, self._rng)
+        describer = NodeDescriber(host, self._network, current, self._engine.plugins)
+        links = NodeLinks(
+            connect=connect_to_manager,
+            direct=host.direct,
+            own_manager=host.manager_address,
+            describe=partial(self._describe, describer),
+            on_assignments=on_assignments,
+            on_admission=on_admission,
+            images=images,
+            run_loop=self._run_loop,
         )
-        agent.direct = host.direct
-        agent.images = images
-        agent.on_denial = self.floating.withdraw
-        worker.assign_replication = self.replication.assign
-        self.replication.join(host, current, agent.description_changed)
-        self._connect_reports(agent)
+        agent: ClusterAgent = ClusterAgent(current, worker, managers, links, self._rng)
+        self.replication.join(host, current)
         return agent
 
-    def _connect_reports(self, agent: ClusterAgent) -> None:
-        """Give the agent the host's reports, and wake it when one changes."""
-        agent.volumes = self._volumes
-        agent.machine = self.machine.report
-        agent.routes = lambda: self._network.routes
-        self._network.report_changed = agent.description_changed
-        self._engine.plugins.changed = agent.description_changed
-        self._engine.volumes.created = partial(
-            asyncio.get_running_loop().call_soon_threadsafe, agent.description_changed
-        )
+    def routes(self) -> Sequence[str]:
+        return self._network.routes
+
+    def set_removed(self, is_removed: bool) -> None:
+        self.replication.set_removed(is_removed)
+
+    def withdraw(self) -> None:
+        self.floating.withdraw()
+
+    async def stop_volumes(self) -> None:
+        await self.replication.leave()
+
+    async def remove_task_containers(self) -> None:
+        await self._engine.remove_task_containers()
+
+    def _describe(self, describer: NodeDescriber) -> Description:
+        report, mesh, machine = describer.report, self._mesh.report, self.machine.report
+        return Description(report(), self.routes(), self._volumes(), mesh(), machine())
 
     def _with_keepalived(
         self,
@@ -158,6 +171,7 @@ class ClusterAgentFactory:
             statuses=lambda: agent().worker.statuses(),
             is_shutting_down=lambda: self.machine.report().is_shutting_down,
             is_current=lambda: agent().is_current,
+            run_loop=self._run_loop,
         )
 
     def _volumes(self) -> HostVolumes:

@@ -1,27 +1,29 @@
 """This host as a node: its identity, its session with the managers, and its role.
 
-Owns the identity on disk and the `ClusterAgent`, which exists while the host has an identity.
+Owns the identity on disk, and gives `CurrentNode` a `ClusterAgent` while the host has one.
 `agent.cluster.join_and_leave` creates and removes that identity.
 """
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol, cast
 
 import structlog
 
 from agent.cluster.certificate_renewal import CertificateClient
 from agent.cluster.clock_watch import ClockWatch
 from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.current_node import CurrentNode
 from agent.cluster.journal import Journal
 from agent.cluster.leave_calls import announce_leave
 from agent.cluster.local_manager import LocalManager
 from agent.cluster.machine_admission import MachineAdmission
 from agent.cluster.manager_contacts import ManagerContacts
-from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
+from agent.loops import Loop, RunLoop
 from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
@@ -37,18 +39,53 @@ from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.model.assignment import Assignments, ManagerAddress
-from shoal.model.errors import AlreadyExists, Internal, NotFound, PermissionDenied, Unavailable
-from shoal.model.ids import NodeID, TaskID
+from shoal.model.errors import (
+    AlreadyExists,
+    ClusterError,
+    Internal,
+    NotFound,
+    PermissionDenied,
+    first_of,
+)
+from shoal.model.ids import NodeID
 from shoal.model.spec.cluster import RemoteManager
 
 _log = structlog.get_logger(__name__)
 
-ENDPOINT_SECONDS = 10.0
 
-MakeAgent = Callable[
-    [HostConfig, CurrentIdentity, Sequence[ManagerAddress], Callable[[Assignments], None]],
-    ClusterAgent,
-]
+class Nodes(Protocol):
+    """What this host does as a node. Implemented by `ClusterAgentFactory`."""
+
+    def make(
+        self,
+        host: HostConfig,
+        current: CurrentIdentity,
+        managers: Sequence[ManagerAddress],
+        on_assignments: Callable[[Assignments], None],
+        on_admission: Callable[[bool], None],
+    ) -> ClusterAgent:
+        """Return the agent for the cluster that the identity belongs to."""
+        ...
+
+    def routes(self) -> Sequence[str]:
+        """Return the host's own routes."""
+        ...
+
+    def set_removed(self, is_removed: bool) -> None:
+        """Note whether the managers deny that this node is a member."""
+        ...
+
+    def withdraw(self) -> None:
+        """Give up the floating IP, because the managers have just refused this node."""
+        ...
+
+    async def stop_volumes(self) -> None:
+        """Stop the replicated volumes of a host that leaves, after its tasks are gone."""
+        ...
+
+    async def remove_task_containers(self) -> None:
+        """Remove the containers of all tasks, for a host that has no agent."""
+        ...
 
 
 class HostCluster:
@@ -59,35 +96,30 @@ class HostCluster:
         config: HostConfig,
         host: SupervisorClient | None,
         mesh: Mesh,
-        make: MakeAgent,
+        node: CurrentNode,
+        nodes: Nodes,
+        run_loop: RunLoop,
         clock: Clock,
-        rng: random.Random,
     ) -> None:
         self._config = config
         self.manager = LocalManager(config, host)
         self.mesh = mesh
-        self._make = make
+        self.node = node
+        self._nodes = nodes
+        self._run_loop = run_loop
         self._clock = clock
-        self._rng = rng
         self.identity_store = IdentityStore(Path(config.state) / "identity")
-        self._agent: ClusterAgent | None = None
-        self._attachments: AttachmentClient | None = None
-        self.next_assignments = asyncio.Event()
-        self._current: CurrentIdentity | None = None
+        self._admission = self._new_admission()
         self._renewal: RenewalLoop | None = None
         self._has_identity = asyncio.Event()
         self._identity_removed = asyncio.Event()  # set when this host leaves its cluster
         self._node_tasks: StoppableGroup | None = None
-        self._ended = asyncio.Event()
+        self._ended = asyncio.Event()  # cleared while the node runs or steps down
+        self._ended.set()
         self._removed = ""
+        self._refusal: ClusterError | None = None  # until the node has stepped down for it
         self.damage = ""
         """Which damaged file keeps this host out of its cluster, if any."""
-        self.remove_task_containers: Callable[[], Awaitable[None]] | None = None
-        self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
-        self.on_leave: Callable[[], Awaitable[None]] | None = None
-        """Awaited when this host leaves its cluster, after its tasks are gone."""
-        self.on_removal: Callable[[bool], None] = lambda _: None
-        """Told whether the managers deny that this node is a member."""
         self._journal_loading = asyncio.Lock()  # no session opens before the journal is read
 
     @property
@@ -98,12 +130,12 @@ class HostCluster:
     @property
     def agent(self) -> ClusterAgent | None:
         """The node's session and tasks; None while this host is in no cluster."""
-        return self._agent
+        return self.node.agent
 
     @property
     def identity(self) -> CurrentIdentity | None:
         """This node's identity; None while this host is in no cluster."""
-        return self._current
+        return self.node.identity
 
     @property
     def removed(self) -> str:
@@ -115,16 +147,20 @@ class HostCluster:
         """Why this host's mesh does not work; empty if it does, or there is none."""
         return self.mesh.error
 
+    def routes(self) -> Sequence[str]:
+        """Return the host's own routes."""
+        return self._nodes.routes()
+
     async def wait_for_identity(self) -> CurrentIdentity:
         """Wait until this host is a node, and return its identity."""
-        while self._current is None:
+        while self.identity is None:
             await self._has_identity.wait()
-        return self._current
+        return self.identity
 
     async def wait_until_left(self, current: CurrentIdentity) -> None:
         """Wait until this host has left the cluster that `current` belongs to."""
         removed_event = self._identity_removed
-        if self._current is current:
+        if self.identity is current:
             await removed_event.wait()
 
     # -- running as a node
@@ -139,14 +175,14 @@ class HostCluster:
             return
         # The addresses saved at join are used until the journal has some.
         self.use_identity(identity, load_managers(self._config.state))
-        if self._agent is None:
+        if self.agent is None:
             return
         async with self._journal_loading:
-            await self._agent.restore()
+            await self.agent.restore()
         if self.mesh.removal:  # without the mesh, no manager can say it again
             self._removed = self.mesh.removal
             self._has_identity.clear()
-            self.on_removal(True)
+            self._nodes.set_removed(True)
 
     async def run(self) -> None:
         """Run as a node whenever there is an identity, until cancelled."""
@@ -156,89 +192,108 @@ class HostCluster:
 
     async def _run_node(self) -> None:
         async with self._journal_loading:
-            agent, renewal, current = self._agent, self._renewal, self._current
+            agent, renewal, current = self.agent, self._renewal, self.identity
+        if not self._has_identity.is_set():  # the host has begun to leave
+            return
         if agent is None or renewal is None or current is None:
             raise NotFound("no identity to live by")
-        admission = MachineAdmission(self._config, ManagerContacts(self).ask)
-        agent.on_admission = admission.answered
+        self._ended.clear()
+        try:
+            if self._refusal is None:
+                await self._run_until_refused(agent, current, renewal)
+            if self._refusal is not None:
+                await self._step_down(agent, current, self._refusal)
+                self._has_identity.clear()
+        finally:
+            self._ended.set()
+
+    async def _run_until_refused(
+        self, agent: ClusterAgent, current: CurrentIdentity, renewal: RenewalLoop
+    ) -> None:
+        admission = self._admission = self._new_admission()
+        problems = HostProblems(self._config.run)
+        clocks = ClockWatch(current, agent, problems, self._clock, renewal.check_now)
+        loops = (
+            Loop("certificate renewal", renewal.run),
+            Loop("clock", clocks.run, period=5),
+            Loop("admission", admission.record),
+            Loop("role", partial(self._follow_role, agent, current, admission)),
+            Loop("identity on disk", partial(follow_identity, self.identity_store, current)),
+        )
         try:
             async with stoppable_group() as group:
                 self._node_tasks = group
-                group.start(renewal.run(), name="certificate renewal")
-                problems = HostProblems(self._config.run)
-                clocks = ClockWatch(current, agent, problems, self._clock, renewal.check_now)
-                group.start(clocks.run(), name="clock")
-                group.start(admission.record(), name="admission")
-                group.start(self._follow_role(agent, current, admission), name="role")
-                group.start(
-                    follow_identity(self.identity_store, current), name="identity on disk"
-                )
+                for loop in loops:
+                    group.start(self._run_loop(loop), name=loop.name)
                 group.start(agent.run(), name="node")
-        except* PermissionDenied as denied:
-            self._removed = str(denied.exceptions[0])
-            _log.error("the cluster does not know this node any more", reason=self._removed)
-            self.on_removal(True)
-            self._has_identity.clear()
-            if self._current is not None and self._current.get().role is Role.MANAGER:
-                await self.manager.stop_removed()
-            await self.mesh.disconnect(self._removed)
-        except* AlreadyExists as refused:
-            await self._step_aside(agent, current, str(refused.exceptions[0]))
+        except* (PermissionDenied, AlreadyExists) as refused:
+            self._refusal = cast("ClusterError", first_of(refused))
+            self._removed = str(self._refusal)
         finally:
             self._node_tasks = None
-            self._ended.set()
 
-    async def _step_aside(
-        self, agent: ClusterAgent, current: CurrentIdentity, why: str
+    def _new_admission(self) -> MachineAdmission:
+        return MachineAdmission(self._config, ManagerContacts(self).ask)
+
+    async def _step_down(
+        self, agent: ClusterAgent, current: CurrentIdentity, refusal: ClusterError
     ) -> None:
-        """Stop all that this copy of a node does in the original's name. Its data stays."""
-        self._removed = why
+        """Stop what a removed node, or a copy of a node, must not do. Its data stays.
+
+        After a failure, `run` repeats all steps.
+        """
+        why, is_manager = str(refusal), current.get().role is Role.MANAGER
+        self._nodes.set_removed(True)
+        self._nodes.withdraw()
+        if isinstance(refusal, PermissionDenied):
+            _log.error("the cluster does not know this node any more", reason=why)
+            if is_manager:
+                await self.manager.stop_removed()
+            await self.mesh.disconnect(why)
+            return
         _log.error("another machine is this node", reason=why)
-        self.on_removal(True)
-        self._has_identity.clear()
         await self.mesh.disconnect(why)  # first: its key takes the original's paths
         await asyncio.to_thread(record_refusal, self._config)
-        if current.get().role is Role.MANAGER:
+        if is_manager:
             await self.manager.stop_removed()
         await agent.give_up_tasks()
 
     def retry_after_removal(self) -> None:
         """Ask the managers again, if they said that this node was removed."""
-        if self._removed and self._node_tasks is None:
-            self._removed = ""
-            self.on_removal(False)
-            self._ended.clear()
+        if self._removed and self._ended.is_set():
+            self._removed, self._refusal = "", None
+            self._nodes.set_removed(False)
             self._has_identity.set()
 
     def use_identity(self, identity: Identity, managers: Sequence[str]) -> None:
         """Become a node with this identity, and connect to these managers."""
         current = CurrentIdentity(identity)
         first = [ManagerAddress(node_id=NodeID(""), address=address) for address in managers]
-        agent = self._make(self.config, current, first, self._on_assignments)
-        agent.own_manager = self.config.manager_address
-        agent.mesh_report = self.mesh.report
-        self.mesh.report_changed = agent.description_changed
-        client = CertificateClient(current, agent.manager_addresses, self._clock)
-        client.end_session = agent.end_session
-        self._attachments = AttachmentClient(current, agent.manager_addresses)
-        self._current, self._agent = current, agent
-        self._renewal = RenewalLoop(
-            current, self.identity_store, client.renew, self._clock, self._rng
+        agent = self._nodes.make(
+            self.config, current, first, self._on_assignments, self._on_admission
         )
-        self._removed = ""
+        client = CertificateClient(
+            current, agent.manager_addresses, agent.end_session, self._clock
+        )
+        self.node.begin(current, agent)
+        self._renewal = RenewalLoop(
+            current, self.identity_store, client.renew, self._clock, random.SystemRandom()
+        )
+        self._removed, self._refusal = "", None
         self._identity_removed = asyncio.Event()
-        self._ended.clear()
         self._has_identity.set()
+
+    def _on_admission(self, is_admitted: bool) -> None:
+        self._admission.answered(is_admitted)
 
     def _on_assignments(self, assignments: Assignments) -> None:
         """Wake waiters, and renew the certificate if the assigned role or CA has changed."""
-        event, self.next_assignments = self.next_assignments, asyncio.Event()
-        event.set()
+        self.node.announce_assignments()
         if assignments.mesh_topology is not None:
             self.mesh.follow(assignments.mesh_topology)
-        if self._current is None or self._renewal is None:
+        if self.identity is None or self._renewal is None:
             return
-        own = self._current.get()
+        own = self.identity.get()
         if own.role is Role.MANAGER:
             self.manager.set_managers(
                 [manager.address for manager in assignments.managers.managers]
@@ -263,26 +318,25 @@ class HostCluster:
 
     async def start_manager(self) -> None:
         """Start this node's manager, also if the machine is not admitted yet. Idempotent."""
-        if self._agent is not None:
-            await self.manager.start(self._agent.manager_addresses())
+        if self.agent is not None:
+            await self.manager.start(self.agent.manager_addresses())
 
     async def leave(self) -> None:
         """Stop the node's session, manager and tasks, and delete its identity and mesh."""
-        agent, current = self._agent, self._current
+        agent, current = self.agent, self.identity
         if agent is None or current is None:
             return
         self._has_identity.clear()
         if self._node_tasks is not None:
-            if not self._removed:  # else they have ended, and are being cleaned up
-                self._node_tasks.stop()
-            await self._ended.wait()
+            self._node_tasks.stop()
+        await self._ended.wait()
         if not self._removed:
             await announce_leave(agent, current)
         await self.manager.stop()
         await agent.leave()
-        if self.on_leave is not None:
-            await self.on_leave()
-        self._agent = self._current = self._renewal = self._attachments = None
+        await self._nodes.stop_volumes()
+        self.node.end()
+        self._renewal = None
         self._identity_removed.set()
         self._removed = ""
         await self._remove_node_files()
@@ -291,8 +345,7 @@ class HostCluster:
     async def leave_damaged(self) -> None:
         """Leave without a usable identity, and so without notice to the managers."""
         await self.manager.stop()
-        if self.remove_task_containers is not None:
-            await self.remove_task_containers()
+        await self._nodes.remove_task_containers()
         await asyncio.to_thread(Journal(Path(self._config.state)).remove)
         await self._remove_node_files()
         self.damage = ""
@@ -304,72 +357,26 @@ class HostCluster:
         advertise.forget_addresses(self._config)
         await self.mesh.remove()
 
-    # -- users' containers on cluster networks
-
-    async def attach_network(self, wanted: AttachRequest) -> Attachment:
-        """Attach a standalone container to a cluster network, and wait for its endpoint.
-
-        A repeated call returns the same endpoint, also after a restart. Raises what
-        `AttachmentClient.attach` does.
-        """
-        attachments = self._attachments
-        if attachments is None:
-            raise NotFound(f"network {wanted.network} not found")
-        task = await attachments.attach(wanted)
-        try:
-            async with asyncio.timeout(ENDPOINT_SECONDS):
-                while (endpoint := self._endpoint(task)) is None:
-                    await self.next_assignments.wait()
-        except TimeoutError as error:
-            raise Unavailable(
-                f"this node has not received its attachment to network {wanted.network} from"
-                " a manager yet",
-                retry_after=1.0,
-            ) from error
-        return endpoint
-
-    async def detach_network(self, task: TaskID) -> None:
-        """Release the endpoint of a container that left the network. Idempotent."""
-        if self._attachments is not None:
-            await self._attachments.detach(task)
-
-    def endpoints(self) -> dict[TaskID, str]:
-        """Map endpoint task ids to container ids, including containers that are gone."""
-        return {
-            task.id: task.attached
-            for task in self.last_assignments().tasks.values()
-            if task.attached
-        }
-
-    def _endpoint(self, task: TaskID) -> Attachment | None:
-        assigned = self.last_assignments()
-        found = assigned.tasks.get(task)
-        if found is None or not found.networks:
-            return None
-        (own,) = found.networks
-        known = assigned.networks.get(own.network_id)
-        return Attachment(task=task, network=known, endpoint=own) if known is not None else None
-
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         """Update the list of managers with addresses received from a manager."""
-        if self._agent is not None:
+        if self.agent is not None:
             sent = [ManagerAddress(node_id=NodeID(m.node_id), address=m.addr) for m in managers]
-            await self._agent.follow(sent, incarnation)
+            await self.agent.follow(sent, incarnation)
 
     def last_assignments(self) -> Assignments:
         """Return the last assignments; empty if this host is in no cluster."""
-        return self._agent.worker.assignments if self._agent is not None else Assignments()
+        return self.node.assignments()
 
     @property
     def is_manager(self) -> bool:
         """Whether this host is an unlocked manager. Checked on every API request."""
-        if self._agent is None or self._current is None:
+        if self.agent is None or self.identity is None:
             return False
-        return self._current.get().role is Role.MANAGER and not is_locked(self._config)
+        return self.identity.get().role is Role.MANAGER and not is_locked(self._config)
 
     def swarm_section(self) -> dict[str, Any]:
         """Return the `Swarm` section of `docker info`, from local state only."""
-        agent, current = self._agent, self._current
+        agent, current = self.agent, self.identity
         if agent is None or current is None:
             return {
                 "NodeID": "",

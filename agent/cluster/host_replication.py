@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, NoReturn
 
 import structlog
 
-from agent.cluster.host_cluster import HostCluster
 from agent.config import AgentConfig
 from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.replication.eligibility import Eligibility
@@ -39,16 +38,21 @@ _FREE_SPACE_TOLERANCE = 0.1
 
 
 class HostReplication:
-    """This host's copies of replicated volumes, in a cluster or not."""
+    """This host's copies of replicated volumes, in a cluster or not.
 
-    def __init__(self, config: AgentConfig, volumes: ReplicatedVolumes) -> None:
+    `changed` makes the node's session send a new report.
+    """
+
+    def __init__(
+        self, config: AgentConfig, volumes: ReplicatedVolumes, changed: Callable[[], None]
+    ) -> None:
         self._config, self._host = config, config.host
         self._volumes = volumes
         self._directory = config.host.replicated_volumes
         self._eligibility = Eligibility(self._directory / "self-test")
         self._current: CurrentIdentity | None = None
         self._is_removed = False
-        self._changed: Callable[[], None] = lambda: None
+        self._changed = changed
         self._copies: NodeCopies | None = None
         self._assigned = AssignedReplication()
         self._capacity = ReplicationReport()
@@ -64,10 +68,8 @@ class HostReplication:
 
     async def run(self) -> None:
         """Run until cancelled, which stops no volume."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch_capacity(), name="room for copies")
-            await self._is_needed.wait()
-            await (self._copies or await self._load()).run()
+        await self._is_needed.wait()
+        await (self._copies or await self._load()).run()
 
     async def _load(self) -> "NodeCopies":
         await import_in_thread("agent.replication.environment", "agent.replication.node_copies")
@@ -77,7 +79,7 @@ class HostReplication:
         environment = real_environment(
             self._config, self._volumes, lambda: self._host, self._identity, self._require
         )
-        copies = NodeCopies(None, environment, lambda: self._changed())
+        copies = NodeCopies(None, environment, self._changed)
         await copies.restore()
         self._copies = self._volumes.storage = copies
         self._tell_membership()
@@ -108,23 +110,17 @@ class HostReplication:
 
     # -- membership
 
-    def follow(self, membership: HostCluster) -> None:
-        """Have the volumes stopped when the host leaves its cluster or is removed from it."""
-        membership.on_leave, membership.on_removal = self._leave, self._set_removed
-
-    def join(
-        self, host: HostConfig, node: CurrentIdentity, changed: Callable[[], None]
-    ) -> None:
-        """Become this node; `changed` makes its session send a new report."""
-        self._host, self._current, self._changed = host, node, changed
+    def join(self, host: HostConfig, node: CurrentIdentity) -> None:
+        """Become this node."""
+        self._host, self._current = host, node
         self._check_due.set()
-        self._set_removed(False)
+        self.set_removed(False)
 
-    def _set_removed(self, is_removed: bool) -> None:
+    def set_removed(self, is_removed: bool) -> None:
         self._is_removed = is_removed
         self._tell_membership()
 
-    async def _leave(self) -> None:
+    async def leave(self) -> None:
         """Stop the volumes when the host leaves its cluster. Their images stay."""
         await self.shut_down(LEAVE_SECONDS)
         self._current, self._assigned = None, AssignedReplication()
@@ -158,7 +154,8 @@ class HostReplication:
         finally:
             self._check_due.set()
 
-    async def _watch_capacity(self) -> NoReturn:
+    async def watch_capacity(self) -> NoReturn:
+        """Keep the report of this node's room for copies current."""
         while True:
             await wait_for_event(self._check_due, CHECK_SECONDS if self._current else None)
             self._check_due.clear()

@@ -106,7 +106,7 @@ class JoinAndLeave:
                 await self._cluster.manager.stop()
                 advertise.forget_addresses(self._config)
                 return status, answer
-            event = self._cluster.next_assignments
+            event = self._cluster.node.next_assignments
             own = (config.manager_address,)
             save_managers(self._config.state, own)
             self._cluster.use_identity(self._cluster.identity_store.load(), own)
@@ -179,7 +179,7 @@ class JoinAndLeave:
             await self._cluster.mesh.refresh()  # the manager may have named other ports
             save_managers(self._config.state, joined.managers)
             await asyncio.to_thread(self._cluster.identity_store.save, joined.identity)
-            event = self._cluster.next_assignments
+            event = self._cluster.node.next_assignments
             self._cluster.use_identity(joined.identity, joined.managers)
         if joined.identity.role is Role.MANAGER:
             await self._cluster.manager.wait_until_joined(JOIN_SECONDS)
@@ -284,7 +284,7 @@ class JoinAndLeave:
             if not self._cluster.damage:  # else users may still repair it
                 await asyncio.to_thread(self._cluster.identity_store.remove)
             raise
-        event = self._cluster.next_assignments
+        event = self._cluster.node.next_assignments
         await self._cluster.restore()
         return answer, event
 

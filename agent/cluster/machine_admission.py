@@ -34,6 +34,7 @@ class MachineAdmission:
         self._ask = ask
         self._answered = asyncio.Event()
         self._admitted = asyncio.Event()
+        self._may_start = False
 
     def answered(self, is_admitted: bool) -> None:
         """Note that a manager has admitted this machine, or has told it to wait."""
@@ -48,6 +49,11 @@ class MachineAdmission:
 
     async def wait(self, on_wait: Callable[[], None]) -> None:
         """Return when this host's manager and etcd may start; call `on_wait` unless at once."""
+        if not self._may_start:  # else a manager that runs would be held again
+            await self._wait(on_wait)
+            self._may_start = True
+
+    async def _wait(self, on_wait: Callable[[], None]) -> None:
         standing = await asyncio.to_thread(standing_of_machine, self._config)
         if standing is Standing.ADMITTED:
             return

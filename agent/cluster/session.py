@@ -61,22 +61,22 @@ class Listener(Protocol):
         ...
 
 
-class _Description(NamedTuple):
+class Description(NamedTuple):
     """What a node reports when it registers, and again whenever it changes."""
 
-    report: NodeReport
-    routes: Sequence[str]
-    volumes: HostVolumes | None
-    mesh: MeshReport | None
-    machine: MachineReport | None
+    report: NodeReport = NodeReport()
+    routes: Sequence[str] = ()
+    volumes: HostVolumes | None = None
+    mesh: MeshReport | None = None
+    machine: MachineReport | None = None
 
 
 class Session:
     """One session with a manager; call `run` only once.
 
-    `time_limit`: seconds in which the manager has to welcome this node; `routes`: returns the
-    host's own routes. `manager_clock` is the manager's Unix time minus `monotonic()`, or None
-    if it has not sent its time.
+    `time_limit`: seconds in which the manager has to welcome this node; `on_shutdown_answer`:
+    told whether the machine may stop. `manager_clock` is the manager's Unix time minus
+    `monotonic()`, or None if it has not sent its time.
     """
 
     def __init__(
@@ -84,10 +84,10 @@ class Session:
         stream: MessageStream,
         listener: Listener,
         reports: Reports,
-        describe: Callable[[], NodeReport],
+        describe: Callable[[], Description],
         opened: Callable[[str], None],
         time_limit: float,
-        routes: Callable[[], Sequence[str]] = tuple,
+        on_shutdown_answer: Callable[[bool], None] = lambda _: None,
     ) -> None:
         self._stream = stream
         self._listener = listener
@@ -95,15 +95,11 @@ class Session:
         self._describe = describe
         self._opened = opened
         self._time_limit = time_limit
-        self._routes = routes
-        self.volumes: Callable[[], HostVolumes | None] = lambda: None
-        self.mesh_report: Callable[[], MeshReport | None] = lambda: None
-        self.machine: Callable[[], MachineReport | None] = lambda: None
-        self._described: _Description | None = None
+        self._on_shutdown_answer = on_shutdown_answer
+        self._described: Description | None = None
         self.manager_version = ""
         self.manager_clock: float | None = None
         self.answers_shutdowns = False
-        self.on_shutdown_answer: Callable[[bool], None] = lambda _: None
         self._assignments = NOTHING
         self._sequence = 0
         self._merged_sequence = 0
@@ -161,7 +157,7 @@ class Session:
 
     async def _register(self) -> None:
         """Register this node, and wait for the manager's welcome."""
-        report, routes, volumes, mesh, machine = self._described = self._description()
+        report, routes, volumes, mesh, machine = self._described = self._describe()
         register = dispatcher_pb2.Register(
             routes=routes,
             shares_images=True,
@@ -180,13 +176,6 @@ class Session:
         self.manager_version = answer.welcome.version or FIRST_VERSION
         self.answers_shutdowns = answer.welcome.answers_shutdowns
         self._opened(answer.welcome.session_id)
-
-    def _description(self) -> _Description:
-        return _Description(
-            self._describe(), self._routes(), self.volumes(), self.mesh_report(), self.machine()
-        )
-
-    # -- receiving
 
     async def _read_ahead(self) -> None:
         """Read messages while older ones are being applied, to apply them in batches."""
@@ -208,7 +197,7 @@ class Session:
                     self._heartbeat = message.welcome.heartbeat_ns / 1e9
                     self.wake()
                 case "shutdown_answer":
-                    self.on_shutdown_answer(message.shutdown_answer.may_stop)
+                    self._on_shutdown_answer(message.shutdown_answer.may_stop)
                 case "status_ack":
                     self._reports.acknowledge(message.status_ack.sequence)
                 case "heartbeat_ack" if message.heartbeat_ack.time:
@@ -281,7 +270,7 @@ class Session:
             messages.append(dispatcher_pb2.AgentMessage(applied=applied))
         # Before the statuses: a manager that sees a task running must already know its new
         # volume.
-        present = self._description()
+        present = self._describe()
         if present != self._described:
             self._described = present
             described = dispatcher_pb2.Described(

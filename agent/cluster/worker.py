@@ -8,9 +8,11 @@ continues without a manager. `agent.cluster.session` talks to the managers.
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Protocol
 
 import structlog
+from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.cluster.assignments import NOTHING
@@ -18,6 +20,7 @@ from agent.cluster.journal import Entry, Journal, without_secrets
 from agent.cluster.restored_claims import with_lost_claims_marked
 from agent.cluster.status_report import Reports
 from agent.ingress.proxy_tasks import ProxyTasks
+from agent.loops import Loop, RunLoop
 from agent.runtime.task_controller import Controller
 from agent.task import state_machine
 from agent.task.manager import TaskManager
@@ -90,6 +93,23 @@ class Payloads(Protocol):
         ...
 
 
+class WorkerLinks(Struct, frozen=True, kw_only=True):
+    """What a `Worker` drives on its host, apart from its tasks' controllers.
+
+    Attributes:
+        proxies: None for a node without an ingress.
+        assign_replication: gets only what a manager sends: the replicators keep their own
+            saved records.
+    """
+
+    payloads: Payloads
+    network: ClusterNetwork
+    proxies: ProxyTasks | None
+    assign_volumes: Callable[[AssignedVolumes], Awaitable[None]]
+    assign_replication: Callable[[AssignedReplication], None]
+    run_loop: RunLoop
+
+
 class Worker:
     """All tasks of this node."""
 
@@ -97,16 +117,16 @@ class Worker:
         self,
         journal: Journal,
         controllers: Controllers,
-        payloads: Payloads,
-        network: ClusterNetwork,
+        links: WorkerLinks,
         reports: Reports,
         clock: Clock,
         rng: random.Random,
     ) -> None:
         self._journal = journal
         self._controllers = controllers
-        self._payloads = payloads
-        self._network = network
+        self._links = links
+        self._payloads, self._network = links.payloads, links.network
+        self._proxies = links.proxies
         self._reports = reports
         self._clock = clock
         self._rng = rng
@@ -126,12 +146,8 @@ class Worker:
         self._has_failed_updates = False
         self._ended = asyncio.Event()
         self._strays_removed = False
-        self.proxies: ProxyTasks | None = None
         self._incarnation = 0
         """Of the assignments; `raise_stamp` can put the stamp ahead of them."""
-        self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None
-        self.assign_replication: Callable[[AssignedReplication], None] = lambda _: None
-        """Gets only what a manager sends: the replicators keep their own saved records."""
 
     @property
     def reports(self) -> Reports:
@@ -157,7 +173,7 @@ class Worker:
             and self._networks is not None
             and _unchanged(self._networks, _networks(assignments))
             and assignments.ingress == self._ingress
-            and (self.proxies is None or self.proxies.loaded)
+            and (self._proxies is None or self._proxies.loaded)
         )
 
     def statuses(self) -> dict[TaskID, TaskStatus]:
@@ -174,23 +190,25 @@ class Worker:
         self._assignments, self._incarnation = content.assignments, content.stamp.incarnation
         await self._assign_volumes()
         await self._set_up_network()
-        if self.proxies is not None:
-            await self.proxies.restore(content.assignments)
+        if self._proxies is not None:
+            await self._proxies.restore(content.assignments)
         self._update_tasks(content.assignments)
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
         """Apply new assignments; return once they are journaled and in progress."""
-        self.assign_replication(assignments.volumes.replication)  # first: writes wait for it
-        if stamp.incarnation != self._incarnation and self.assign_volumes is not None:
-            await self.assign_volumes(with_lost_claims_marked(self._assignments, assignments))
+        # First, because writes wait for it.
+        self._links.assign_replication(assignments.volumes.replication)
+        if stamp.incarnation != self._incarnation:
+            marked = with_lost_claims_marked(self._assignments, assignments)
+            await self._links.assign_volumes(marked)
         self._assignments, self._incarnation = assignments, stamp.incarnation
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()
         await self._assign_volumes()
         await self._set_up_network()  # networks first, since the tasks need them
-        if self.proxies is not None:
-            self.proxies.update(assignments)
+        if self._proxies is not None:
+            self._proxies.update(assignments)
         self._update_tasks(assignments)
         if not self._strays_removed:
             self._strays_removed = True
@@ -223,14 +241,13 @@ class Worker:
         `rest` is what remains of the assignments; it has no tasks.
         """
         self._assignments = rest
-        if self.proxies is not None:
-            self.proxies.update(NOTHING)
+        if self._proxies is not None:
+            self._proxies.update(NOTHING)
         self._update_tasks(NOTHING)
         await wait_for_condition(self._ended, lambda: not self._managers)
 
     async def _assign_volumes(self) -> None:
-        if self.assign_volumes is not None:
-            await self.assign_volumes(self._assignments.volumes)
+        await self._links.assign_volumes(self._assignments.volumes)
 
     def _update_tasks(self, assignments: Assignments) -> None:
         self._has_failed_updates = False
@@ -260,6 +277,9 @@ class Worker:
     def _report_error(self, task: TaskID, error: Exception) -> None:
         """Log an unexpected error, and show it in the task's status."""
         _log.error("unexpected error in a task", task=task, exc_info=error)
+        self._show_error(task, error)
+
+    def _show_error(self, task: TaskID, error: Exception) -> None:
         now = self._clock.now()
         sentence = Why.WILL_RETRY(detail=f"internal error: {error!r}").text
         status = self._statuses.get(task) or state_machine.accepted(now)
@@ -314,28 +334,33 @@ class Worker:
         self._started = asyncio.Queue()
         for task_manager in self._managers.values():
             self._started.put_nowait(task_manager)
+        loops = [
+            Loop("journal", self._keep_journal),
+            Loop("cluster network", self._keep_network),
+        ]
+        if self._proxies is not None:
+            loops.append(
+                Loop("ingress", partial(self._proxies.run, self._reports.wake_session))
+            )
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_journal(), name="journal")
-            group.create_task(self._keep_network(), name="cluster network")
-            if self.proxies is not None:
-                group.create_task(self.proxies.run(self._reports.wake_session), name="ingress")
+            for loop in loops:
+                group.create_task(self._links.run_loop(loop), name=loop.name)
             while True:
                 manager = await self._started.get()
-                group.create_task(self._run_task(manager), name=f"task {manager.task.id}")
+                task, run = manager.task.id, partial(self._run_task, manager)
+                loop = Loop("task", run, of=task, fails_upgrade=False, backoff=TASK_RETRY)
+                group.create_task(self._links.run_loop(loop), name=f"task {task}")
 
     async def _run_task(self, manager: TaskManager) -> None:
         task = manager.task.id
         await wait_for_condition(
             self._ended, lambda: not self._waits_for_forgotten_task(manager.task)
         )
-        delays = TASK_RETRY.delays(self._rng)
-        while True:
-            try:
-                await manager.run()
-                break
-            except Exception as error:  # noqa: BLE001 - one task's error must not stop the others
-                self._report_error(task, error)
-                await asyncio.sleep(next(delays))
+        try:
+            await manager.run()
+        except Exception as error:
+            self._show_error(task, error)
+            raise
         del self._managers[task]
         if task in self._assignments.tasks:
             self._removed.add(task)  # its last status is kept until it is no longer assigned
@@ -372,10 +397,13 @@ class Worker:
             except asyncio.CancelledError:
                 await self._save()  # flush on a clean shutdown
                 raise
-            except ClusterError as error:
+            except ClusterError as error:  # the disk's problem is reported already
                 _log.error("journal not written", reason=str(error))
-                await asyncio.sleep(NETWORK_RETRY_SECONDS)
                 self._unsaved.set()
+                await asyncio.sleep(NETWORK_RETRY_SECONDS)
+            except Exception:
+                self._unsaved.set()
+                raise
 
     async def _save(self) -> None:
         async with self._journal_lock:  # two writers would use the same temporary file

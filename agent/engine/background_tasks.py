@@ -1,12 +1,12 @@
 """Background tasks of a running container: health checks, log rotation, watches."""
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
 
-import structlog
+from msgspec.structs import replace
 
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
@@ -18,6 +18,7 @@ from agent.engine.log_forwarding import LogForwarding
 from agent.engine.log_settings import rotation
 from agent.engine.volume_writes import VolumeWrites
 from agent.logs.rotation import Rotator
+from agent.loops import Loop, RunLoop
 from agent.network.listening_sockets import listens_only_locally
 from agent.runtime.oci import conmon
 from agent.runtime.oci.process_spec import ExecRequest
@@ -29,13 +30,11 @@ from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
 from shoal.common.random_values import new_hex_id
 
-_log = structlog.get_logger(__name__)
-
 
 class BackgroundTasks:
     """Runs health checks, log rotation and OOM detection while a container runs."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - each of its loops needs another part
         self,
         runtime: Runtime,
         preparer: BundlePreparer,
@@ -44,6 +43,7 @@ class BackgroundTasks:
         watches: Inotify,
         log_forwarding: LogForwarding,
         volumes: Volumes,
+        run_loop: RunLoop,
     ) -> None:
         self._runtime = runtime
         self._preparer = preparer
@@ -51,6 +51,7 @@ class BackgroundTasks:
         self._clock = clock
         self._watches = watches
         self._log_forwarding = log_forwarding
+        self._run_loop = run_loop
         self._writes = VolumeWrites(volumes, watches)
 
     def reset_health(self, container: Container) -> None:
@@ -64,48 +65,42 @@ class BackgroundTasks:
         config = container.record.config
         checked = health_check.command(config.healthcheck, config.shell) is not None
         container.health = Health() if checked else None
+        container.health_trial = None
         container.notify_change()
 
     @asynccontextmanager
     async def run_beside(self, container: Container) -> AsyncIterator[None]:
         """Run the container's background tasks for the duration of the block.
 
-        A failing task is logged and affects neither the container nor the other tasks.
+        One that fails starts again, and affects neither the container nor the others.
         """
         with self._log_forwarding.forwarding(container):
             async with asyncio.TaskGroup() as group:
-                name = f"background {container.id}"
-                tasks = [
-                    group.create_task(self._log_failure(work, container), name=name)
-                    for work in self._coroutines(container)
-                ]
+                name, of = f"background {container.id}", container.record.name.lstrip("/")
+                loops = (
+                    replace(loop, of=of, fails_upgrade=False) for loop in self._loops(container)
+                )
+                tasks = [group.create_task(self._run_loop(loop), name=name) for loop in loops]
                 try:
                     yield
                 finally:
                     for task in tasks:
                         task.cancel()
 
-    def _coroutines(self, container: Container) -> list[Any]:
-        coroutines: list[Any] = []
+    def _loops(self, container: Container) -> Iterator[Loop]:
         if (policy := rotation(container.record.host_config)) is not None:
             rotator = Rotator(container.directory, container.bundle, policy, self._watches)
-            coroutines.append(rotator.run())
-        if self._preparer.plugin_mounts.needs_watching(container):
-            coroutines.append(self._preparer.plugin_mounts.watch(container, self._runtime))
+            yield Loop("log rotation", rotator.run)
+        mounts = self._preparer.plugin_mounts
+        if mounts.needs_watching(container):
+            yield Loop("plugin mounts", partial(mounts.watch, container, self._runtime))
         if container.record.host_config.memory:
-            coroutines.append(self._watch_for_oom(container))
+            yield Loop("OOM watch", partial(self._watch_for_oom, container))
         config = container.record.config
         if health_check.command(config.healthcheck, config.shell) is not None:
-            coroutines.append(self._check_health(container))
-        paths = self._writes.paths_to_watch(container.record)
-        coroutines += (self._writes.watch(container, path) for path in paths)
-        return coroutines
-
-    async def _log_failure(self, work: Any, container: Container) -> None:
-        try:
-            await work
-        except Exception:  # noqa: BLE001 it is logged
-            _log.exception("background task of container failed", container=container.id)
+            yield Loop("health check", partial(self._check_health, container))
+        for path in self._writes.paths_to_watch(container.record):
+            yield Loop("volume watch", partial(self._writes.watch, container, path))
 
     async def _watch_for_oom(self, container: Container) -> None:
         """Record and publish an OOM kill; the container may survive it unless PID 1 died."""
@@ -150,7 +145,7 @@ class BackgroundTasks:
             container.probe_outage,
         )
         unseen = Prober(self._runtime, self._clock, container.id)
-        trial = container.health_trial = Trial()
+        trial = container.health_trial = container.health_trial or Trial()
         while True:
             async with stoppable_group() as group:
                 checked = container.health or health

@@ -9,7 +9,7 @@ import asyncio
 import functools
 import random
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 from types import TracebackType
@@ -43,6 +43,7 @@ from agent.engine.damaged_records import keep_lost_volumes, load_containers
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
+from agent.engine.interfaces import ClusterEndpoints, LocalDNS
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.limits import check_limits, without_unsupported
 from agent.engine.local_networks import HostNetworks
@@ -67,6 +68,7 @@ from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
+from agent.loops import RunLoop
 from agent.network import desired_state
 from agent.network.host_network import HostNetwork
 from agent.plugins.discovery import locations_of
@@ -79,6 +81,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.inotify import Inotify
+from shoal.model.assignment import Assignments
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import Conflict, Internal, InvalidArgument, NotFound
 
@@ -102,6 +105,23 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
     host_features: HostFeatures
 
 
+class EngineLinks(msgspec.Struct, frozen=True, kw_only=True):
+    """What the engine needs from the rest of the agent.
+
+    Attributes:
+        endpoints: gives containers their places on cluster networks.
+        report_changed: called when the node's plugins or volumes have changed.
+    """
+
+    files: StateFiles
+    run_loop: RunLoop
+    dns: LocalDNS | None
+    endpoints: ClusterEndpoints | None
+    in_cluster: Callable[[], bool]
+    assignments: Callable[[], Assignments]
+    report_changed: Callable[[], None]
+
+
 class Engine:
     """All containers of this host, both task and standalone containers."""
 
@@ -112,9 +132,10 @@ class Engine:
         images: ImageStore,
         networking: HostNetwork,
         volumes: Volumes,
-        files: StateFiles,
+        links: EngineLinks,
         clock: Clock,
     ) -> None:
+        self._links, files = links, links.files
         self._directories = Directories(settings.directory, settings.bundles, files)
         self._settings = settings
         self._images = images
@@ -128,26 +149,28 @@ class Engine:
         self.seeder = SeedingQueue(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
         self.run_directory = run
-        self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)
+        self.plugins = HostPlugins(
+            state, locations_of(run), volumes, files, clock, links.report_changed
+        )
         self.sizes = TreeSizes()
         self.events = EventBus(clock)
         self.registry = Registry(random.Random())  # noqa: S311 - names, not secrets
         self.networks = self._new_networks()
-        links = Links(self.registry)
-        self.network_endpoints = NetworkEndpoints(self.networks, networking, links)
+        legacy_links = Links(self.registry)
+        self.network_endpoints = self._new_endpoints(legacy_links)
         self._preparer = BundlePreparer(
             settings.host_features,
             images,
             VolumeMounts(volumes),
             SharedNamespaces(self.find),
-            links,
+            legacy_links,
             PluginVolumeMounts(self.plugins, PreparedMounts(state / "parts")),
         )
         self.restarts = RestartCounts()
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
         self.watches = Inotify()
         self.logs = LogReader(self.watches)
-        self.log_forwarding = LogForwarding(self.logs, self.plugins)
+        self.log_forwarding = LogForwarding(self.logs, self.plugins, links.run_loop)
         self.lifecycle = self._new_lifecycle()
         self.replicated = ReplicatedVolumes(volumes, self.registry, self.lifecycle, clock)
         self._creator = ContainerCreator(
@@ -189,7 +212,13 @@ class Engine:
             self.events,
             self._clock,
             self.damaged_files,
+            in_cluster=self._links.in_cluster,
+            assignments=self._links.assignments,
         )
+
+    def _new_endpoints(self, legacy_links: Links) -> NetworkEndpoints:
+        cluster, dns = self._links.endpoints, self._links.dns
+        return NetworkEndpoints(self.networks, self.networking, legacy_links, cluster, dns)
 
     def _new_lifecycle(self) -> Lifecycle:
         runtime, preparer, logs = self.runtime, self._preparer, self.log_forwarding
@@ -211,7 +240,14 @@ class Engine:
             runtime,
             self._starter,
             BackgroundTasks(
-                runtime, preparer, self.events, self._clock, self.watches, logs, self.volumes
+                runtime,
+                preparer,
+                self.events,
+                self._clock,
+                self.watches,
+                logs,
+                self.volumes,
+                self._links.run_loop,
             ),
             self._remover,
             self.events,
@@ -222,7 +258,12 @@ class Engine:
     @functools.cached_property
     def managed_plugins(self) -> ManagedPluginsOwner:
         return ManagedPluginsOwner(
-            self.plugins, self.runtime, self.logs, self.watches, self.events
+            self.plugins,
+            self.runtime,
+            self.logs,
+            self.watches,
+            self.events,
+            self._links.run_loop,
         )
 
     async def __aenter__(self) -> Self:

@@ -17,7 +17,7 @@ import structlog
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
 from agent.engine.events import EventBus
-from agent.runtime.host_errors import HOST_ERRORS
+from agent.loops import HOST_ERRORS
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure

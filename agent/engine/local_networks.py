@@ -91,7 +91,7 @@ class HostNetworks:
         assignments: this host's assignments from the managers, including cluster networks.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the last two are named
         self,
         directory: Path,
         instance: str,
@@ -100,6 +100,9 @@ class HostNetworks:
         events: EventBus,
         clock: Clock,
         damaged: DamagedFiles | None = None,
+        *,
+        in_cluster: Callable[[], bool] = lambda: False,
+        assignments: Callable[[], Assignments] = Assignments,
     ) -> None:
         self._damaged = damaged or DamagedFiles(directory, directory)
         self._directory = directory
@@ -110,8 +113,8 @@ class HostNetworks:
         self._lock = asyncio.Lock()  # one change at a time: each needs a free subnet and number
         self._user_networks: dict[str, UserNetwork] = {}
         self._builtin = {name: predefined_network_id(instance, name) for name in DRIVERS}
-        self.in_cluster: Callable[[], bool] = lambda: False
-        self.assignments: Callable[[], Assignments] = Assignments
+        self.in_cluster = in_cluster
+        self.assignments = assignments
 
     @property
     def builtin(self) -> Mapping[str, str]:

@@ -17,6 +17,7 @@ from agent.logs.forwarding.connection import Connection
 from agent.logs.forwarding.formats import ForwardingSource, format_for
 from agent.logs.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
+from agent.loops import Loop, RunLoop
 from agent.plugins.host import HostPlugins
 from agent.task_delays import reporting_delays
 from shoal.common.aio.background import TaskOwner
@@ -35,9 +36,10 @@ class LogForwarding(TaskOwner):
     A forwarder outlives its container until the server has received all lines.
     """
 
-    def __init__(self, logs: LogReader, plugins: HostPlugins) -> None:
+    def __init__(self, logs: LogReader, plugins: HostPlugins, run_loop: RunLoop) -> None:
         super().__init__()
         self._logs = logs
+        self._run_loop = run_loop
         self._plugin_logging = PluginLogging(plugins.registry, logs)
         self._plugins = plugins
         self._rng = random.Random()  # noqa: S311 - delays, not secrets
@@ -95,20 +97,26 @@ class LogForwarding(TaskOwner):
     async def _forward(
         self, container: Container, ended: asyncio.Event, lock: asyncio.Lock
     ) -> None:
+        send, name = partial(self._send, container, ended), container.record.name.lstrip("/")
+        async with lock:  # output of an earlier run is sent first
+            await self._run_loop(Loop("log forwarding", send, of=name, fails_upgrade=False))
+
+    async def _send(self, container: Container, ended: asyncio.Event) -> None:
         try:
-            async with lock:  # output of an earlier run is sent first
-                if is_log_plugin(_driver(container)):
-                    with reporting_delays(partial(container.set_delay, "log")):
-                        await self._plugin_logging.forwarder(container).run(ended)
-                else:
-                    forwarder = await self._forwarder(container)
-                    self._connections.add(forwarder.connection)
-                    try:
-                        await forwarder.run(ended)
-                    finally:
-                        self._connections.remove(forwarder.connection)
-        except Exception:  # noqa: BLE001 it is logged
-            _log.exception("log forwarding failed", container=container.id)
+            if is_log_plugin(_driver(container)):
+                with reporting_delays(partial(container.set_delay, "log")):
+                    await self._plugin_logging.forwarder(container).run(ended)
+            else:
+                forwarder = await self._forwarder(container)
+                self._connections.add(forwarder.connection)
+                try:
+                    await forwarder.run(ended)
+                finally:
+                    self._connections.remove(forwarder.connection)
+        except Exception:
+            if not container.removed:
+                raise
+            _log.exception("the rest of a removed log is not sent", container=container.id)
 
     async def _forwarder(self, container: Container) -> Forwarder:
         record = container.record

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack
 from agent.engine.events import EventBus
 from agent.images.store import ImageStore
 from agent.logs.reader import LogReader
+from agent.loops import RunLoop
 from agent.plugins.host import HostPlugins
 from agent.plugins.managed.contents import PluginContents
 from agent.plugins.managed.lifecycle import ManagedPlugins
@@ -25,6 +26,7 @@ class ManagedPluginsOwner(TaskOwner):
         logs: LogReader,
         watches: Inotify,
         events: EventBus,
+        run_loop: RunLoop,
     ) -> None:
         super().__init__()
         self._host = host
@@ -32,13 +34,16 @@ class ManagedPluginsOwner(TaskOwner):
         self._logs = logs
         self._watches = watches
         self._events = events
+        self._run_loop = run_loop
 
     async def open(
         self, settings: PluginSettings, images: ImageStore, stack: AsyncExitStack
     ) -> None:
         """Adopt an earlier agent's plugins. Runs before containers are adopted."""
         await stack.enter_async_context(self)
-        processes = PluginProcesses(settings, self._runtime, images, self._logs, self._watches)
+        processes = PluginProcesses(
+            settings, self._runtime, images, self._logs, self._watches, self._run_loop
+        )
         self.plugins = ManagedPlugins(
             self._host, PluginContents(images), processes, self._events.publish, self._new_task
         )

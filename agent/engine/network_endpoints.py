@@ -56,12 +56,19 @@ class NetworkEndpoints:
         dns: the DNS server for this host's networks, or None.
     """
 
-    def __init__(self, networks: HostNetworks, networking: HostNetwork, links: Links) -> None:
+    def __init__(
+        self,
+        networks: HostNetworks,
+        networking: HostNetwork,
+        links: Links,
+        cluster: ClusterEndpoints | None,
+        dns: LocalDNS | None,
+    ) -> None:
         self._networks = networks
         self._networking = networking
         self.links = links
-        self.cluster: ClusterEndpoints | None = None
-        self.dns: LocalDNS | None = None
+        self.cluster = cluster
+        self.dns = dns
         # Concurrent writers would leave files that look edited by a user.
         self._files_lock = asyncio.Lock()
 

@@ -7,6 +7,7 @@ first lets another node take the address. However the task ends, the address is 
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from agent.images.new_image import ImageMaker
 from agent.ingress.host_mounts import empty_image
 from agent.ingress.proxy_tasks import ProxyTasks
 from agent.ingress.task_controller import prioritize
+from agent.loops import Loop, RunLoop
 from agent.runtime.task_controller import ContainerState, Controller, RuntimeFailure
 from agent.task_delays import report_delay
 from shoal.common.aio.concurrent import alongside
@@ -70,6 +72,7 @@ class KeepalivedControllers(msgspec.Struct, frozen=True, kw_only=True):
     statuses: Callable[[], Mapping[TaskID, TaskStatus]]
     is_shutting_down: Callable[[], bool]
     is_current: Callable[[], bool]
+    run_loop: RunLoop
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
     def make(self, task: AssignedTask) -> Controller:
@@ -185,7 +188,8 @@ class KeepalivedController:
             return
         keeper = self._keeper or self._keep(state)
         keeper.state = state
-        async with alongside(keeper.run(self._pid)):
+        loop = Loop("floating IP", partial(keeper.run, self._pid), fails_upgrade=False)
+        async with alongside(self._parts.run_loop(loop)):
             yield keeper
 
     async def wait(self) -> bool:

@@ -82,8 +82,8 @@ class ClusterImages(Protocol):
 class OtherHosts:
     """Queries the cluster; `find_cluster` returns None while this host is not in one."""
 
-    def __init__(self) -> None:
-        self.find_cluster: Callable[[], ClusterImages | None] = lambda: None
+    def __init__(self, find_cluster: Callable[[], ClusterImages | None]) -> None:
+        self.find_cluster = find_cluster
         self._leaving = Counter[str]()
 
     def is_leaving(self, digest: str) -> bool:

@@ -27,7 +27,7 @@ from agent.images.from_records import (
 )
 from agent.images.image import Image, ImageConfig, Progress
 from agent.images.local_images import LocalImages
-from agent.images.other_hosts import OtherHosts
+from agent.images.other_hosts import ClusterImages, OtherHosts
 from agent.images.platforms import Platform
 from agent.images.pull import Pull, Puller, PullTarget, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
@@ -51,6 +51,7 @@ class ImageStore(LocalImages):
         clock: Clock,
         settings: ImageSettings | None = None,
         files: StateFiles | None = None,
+        find_cluster: Callable[[], ClusterImages | None] = lambda: None,
     ) -> None:
         super().__init__(root, clock, settings, files)
         self._downloads = Downloads(
@@ -59,7 +60,7 @@ class ImageStore(LocalImages):
         self.registries = self._settings.registries
         self.trust = ImageTrust(self._settings.policy, self._blobs, self._find_usable)
         self.puller = Puller(self.registries, self._downloads, self._blobs, self.trust)
-        self.other_hosts = OtherHosts()
+        self.other_hosts = OtherHosts(find_cluster)
 
     @asynccontextmanager
     async def saved_archive(

@@ -6,13 +6,13 @@ file, socket or timer.
 """
 
 import asyncio
-import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
 import structlog
 
+from agent.loops import Loop, RunLoop
 from agent.mesh.host_setup import HostSetup, check_route
 from agent.mesh.kernel_changes import watch_kernel
 from agent.mesh.own_addresses import own_addresses
@@ -21,7 +21,6 @@ from agent.mesh.stored_state import MeshFiles
 from agent.mesh.unreachable import no_manager_responds
 from agent.network.encryption.wireguard import public_key
 from agent.network.link_plan import KernelNames
-from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
@@ -52,22 +51,25 @@ _CHECK_SECONDS = 60.0  # changes made with `wg` cause no kernel event
 _RETRY_SECONDS = 2.0
 _SETTLE_SECONDS = 0.05
 _POLL_SECONDS = 0.05
-_RESTART = RestartPolicy(backoff=Backoff(first=0.2, cap=_RETRY_SECONDS))
+_RESTART = Backoff(first=0.2, cap=_RETRY_SECONDS)
 
 
 class Mesh:
     """Owns this host's WireGuard key, membership, device and paths.
 
+    It calls `report_changed` when `report` has changed.
+
     Attributes:
         error: why the device does not work, with the remedy; "" if it works.
         removal: why the cluster removed this node; "" if it is a member.
-        report_changed: called when `report` has changed.
     """
 
-    def __init__(self, config: HostConfig) -> None:
+    def __init__(
+        self, config: HostConfig, run_loop: RunLoop, report_changed: Callable[[], None]
+    ) -> None:
         self.device = mesh_device(config)
         self.removal = ""
-        self.report_changed: Callable[[], None] = lambda: None
+        self._report_changed = report_changed
         self._config = config
         self._files = MeshFiles(config)
         self._setup = HostSetup(config)
@@ -75,7 +77,7 @@ class Mesh:
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
         self._group = asyncio.TaskGroup()
-        self._loops = LoopSupervisor(random.SystemRandom())
+        self._run_loop = run_loop
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._key: str | None = None
         self._membership: MeshMembership | None = None
@@ -269,7 +271,11 @@ class Mesh:
             if not self.error or self.removal:
                 await wait_for_event(self._changed, _CHECK_SECONDS)
             await asyncio.sleep(_RETRY_SECONDS if self.error else _SETTLE_SECONDS)
-            await self.refresh()
+            try:
+                await self.refresh()
+            except Exception:
+                self._changed.set()  # the next run need not wait for the check
+                raise
 
     async def _reconcile(self) -> None:
         """Make disk, kernel and paths agree with the membership. The caller holds the lock."""
@@ -355,15 +361,15 @@ class Mesh:
 
     def _on_report(self, report: MeshReport) -> None:
         self._report = report
-        self.report_changed()
+        self._report_changed()
 
     def _on_endpoints(self, endpoints: Mapping[str, str]) -> None:
         self._endpoints = dict(endpoints)
         self._changed.set()
 
     def _start(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        loop = self._loops.keep_running(f"mesh {name}", run, _RESTART)
-        self._tasks[name] = self._group.create_task(loop, name=f"mesh {name}")
+        loop = Loop(f"mesh {name}", run, fails_upgrade=False, backoff=_RESTART)
+        self._tasks[name] = self._group.create_task(self._run_loop(loop), name=f"mesh {name}")
 
     async def _stop(self, *names: str) -> None:
         tasks = [self._tasks.pop(name) for name in names if name in self._tasks]

@@ -64,13 +64,13 @@ class HostNetwork:
         clock: for the age of WireGuard keys.
         mtu: the default MTU of bridge networks; 0 follows the default route, up to 1500.
         forwarding_filter: None lets the host route between its physical links.
+        report_changed: called when `tunnel_keys`, `taken_ports` or `routes` have changed.
 
     Attributes:
-        report_changed: called when `tunnel_keys`, `taken_ports` or `routes` have changed.
         peer_probe: tests the VXLAN path to other hosts; the owner runs it.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all are named
         self,
         *,
         prefix: str,
@@ -80,6 +80,7 @@ class HostNetwork:
         clock: Clock | None = None,
         mtu: int = 0,
         forwarding_filter: ForwardingFilter | None = None,
+        report_changed: Callable[[], None] | None = None,
     ) -> None:
         self._mtu = mtu
         self._forwarding_filter = forwarding_filter
@@ -88,7 +89,8 @@ class HostNetwork:
         self._keys: tuple[TunnelKey, ...] = ()
         self._taken: tuple[TakenPort, ...] = ()
         self._routes: tuple[str, ...] = ()
-        self.report_changed: Callable[[], None] | None = None
+        self.report_changed = report_changed
+        self._has_watched = False
         self._service_discovery = service_discovery
         self._names = kernel_names(prefix)
         self._local_subnet = local_subnet
@@ -317,7 +319,9 @@ class HostNetwork:
         loop = asyncio.get_running_loop()
         changed = self._changed
         filenos = self._require_started().filenos()
-        due = monotonic() + _COMPARE_SECONDS
+        # A run that has failed may have lost events.
+        due = monotonic() + (0 if self._has_watched else _COMPARE_SECONDS)
+        self._has_watched = True
         while True:
             for fileno in filenos:
                 loop.add_reader(fileno, _stop_watching, loop, filenos, changed)

@@ -42,6 +42,7 @@ class HostPlugins:
         local: Volumes,
         files: StateFiles,
         clock: Clock,
+        changed: Callable[[], None],
     ) -> None:
         self._state = state
         self._local = local
@@ -59,7 +60,7 @@ class HostPlugins:
         self.logging = Counter[str]()
         self.notes: list[Entry] = []
         self.problems: dict[str, str] = {}
-        self.changed: Callable[[], None] = lambda: None
+        self.changed = changed
 
     async def open(self, stack: AsyncExitStack) -> None:
         for part in (self.children, self.volumes.survey, self.mounts):

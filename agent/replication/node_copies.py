@@ -46,7 +46,13 @@ class NodeCopies:
             await self._replicators[saved.record.uid].restore()
 
     async def run(self) -> NoReturn:
-        """Run the replicators until cancelled, which stops no volume."""
+        """Run the replicators until cancelled, which stops no volume.
+
+        After a failure it can be run again, and resumes all of them.
+        """
+        self._new = asyncio.Queue()
+        for replicator in self._replicators.values():
+            self._new.put_nowait(replicator)
         async with asyncio.TaskGroup() as group:
             while True:
                 replicator = await self._new.get()

@@ -124,6 +124,10 @@ class Replicator:
 
     async def run(self) -> None:
         """Run until the copy is deleted. Cancelling leaves its processes and its mount."""
+        self._group = asyncio.TaskGroup()  # that of a failed run cannot be entered again
+        self._jobs = Jobs(self.copy, self._group)
+        self._processes.stop()
+        self._watch.stop()
         async with self._group:
             while not self.copy.is_deleted:
                 self.copy.woken.clear()

@@ -6,12 +6,11 @@ from typing import TypeVar
 
 import structlog
 
+from agent.loops import HOST_ERRORS
 from shoal.common.aio.backoff import Backoff
 
 T = TypeVar("T")
 
-HOST_ERRORS = (OSError, RuntimeError, MemoryError)
-"""Python raises `RuntimeError` if a thread cannot start."""
 _BACKOFF = Backoff(first=0.05, cap=5.0)
 _log = structlog.get_logger(__name__)
 

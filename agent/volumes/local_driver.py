@@ -72,7 +72,11 @@ class Volumes:
     """
 
     def __init__(
-        self, directory: Path, clock: Clock, damaged: DamagedFiles | None = None
+        self,
+        directory: Path,
+        clock: Clock,
+        damaged: DamagedFiles | None = None,
+        created: Callable[[], object] = lambda: None,
     ) -> None:
         self.directory = directory
         self._files = VolumeFiles(directory, damaged or DamagedFiles(directory, directory))
@@ -90,7 +94,7 @@ class Volumes:
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
-        self.created: Callable[[], object] = lambda: None
+        self.created = created
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())

@@ -19,10 +19,12 @@ from typing import cast
 import msgspec
 import structlog
 
-from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.cluster_agent import ClusterAgent, NodeLinks
+from agent.cluster.session import Description
 from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
+from agent.loops import run_once
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.join_client import (
     Contact,
@@ -94,16 +96,23 @@ class _Agent:
         self.worker = SimulatedWorker(host)
         self.attempts = 0
         self._applied_in_attempt = 0
+        links = NodeLinks(
+            connect=connect_to_manager,
+            direct=self._count_attempt,
+            own_manager="",
+            describe=lambda: Description(self.worker.report),
+            on_assignments=self._on_assignments,
+            on_admission=lambda _: None,
+            images=None,
+            run_loop=run_once,
+        )
         self.agent = ClusterAgent(
             CurrentIdentity(joined.identity),
             cast("Worker", self.worker),
-            connect_to_manager,
             [ManagerAddress(node_id=NodeID(""), address=to) for to in joined.managers],
-            lambda: self.worker.report,
+            links,
             random.Random(),  # noqa: S311 - jitter
-            self._on_assignments,
         )
-        self.agent.direct = self._count_attempt
 
     def _count_attempt(self, address: str) -> str:
         self.attempts += 1

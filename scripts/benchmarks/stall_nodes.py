@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 
-from agent.cluster.session import Session
+from agent.cluster.session import Description, Session
 from agent.cluster.session_stream import connect_to_manager
 from scripts.benchmarks.host import ROOT, wait_until
 from scripts.benchmarks.simulated_agents import SimulatedWorker
@@ -29,7 +29,12 @@ async def _run_worker(manager: str, host: JoiningHost, identity: Identity) -> No
         try:
             async with connect_to_manager(manager, identity, 30) as stream:
                 await Session(
-                    stream, worker, worker.reports, lambda: worker.report, lambda _: None, 30
+                    stream,
+                    worker,
+                    worker.reports,
+                    lambda: Description(worker.report),
+                    lambda _: None,
+                    30,
                 ).run()
         except Unavailable:
             await asyncio.sleep(1)

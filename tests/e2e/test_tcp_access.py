@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.api.listeners.tcp_access import TcpAccess
+from agent.loops import run_once
 from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from tests.e2e.cluster import Cluster
@@ -51,7 +52,7 @@ async def docker(host: Cluster, authority: TlsAuthority) -> AsyncIterator[Docker
         return process.returncode or 0, output.decode().strip()
 
     socket = Path(host.hosts["m1"]["docker_host"].removeprefix("unix://"))
-    async with TcpAccess(config, socket, {}, SystemClock()):
+    async with TcpAccess(config, socket, {}, SystemClock(), run_once):
         yield run
 
 

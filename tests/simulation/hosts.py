@@ -12,12 +12,14 @@ from typing_extensions import override
 from agent.cluster.assignments import NOTHING
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.journal import Entry, Journal
+from agent.cluster.session import Description
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import (
     AssignedTask,
+    AssignedVolumes,
     Assignments,
     IngressSet,
     ManagerAddress,
@@ -29,9 +31,12 @@ from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport
+from shoal.model.replication.records import AssignedReplication
 from shoal.model.shutdowns import MachineReport
 from shoal.model.spec.task import Platform, Resources
+from shoal.model.volumes.locations import HostVolumes
 from tests.doubles.fake_controller import Behaviour, ContainerEvent, FakeHost
+from tests.doubles.node import node_links, worker_links
 from tests.simulation.network import Network
 from tests.simulation.subnets import routes_of
 from tests.simulation.virtual_time import VirtualClock
@@ -265,28 +270,35 @@ class Host:
         return self.agent.worker.assignments if self.agent is not None else NOTHING
 
     async def _run(self, managers: tuple[ManagerAddress, ...]) -> None:
-        worker = self._worker(
-            self._disk,
-            self.containers,
+        driven = worker_links(
             _SecretsAndConfigs(lambda assignments: self._on_told(assignments)),
             self.host_network,
-            Reports(),
-            self._clock,
-            self._rng,
+            assign_volumes=self._assign_volumes,
+            assign_replication=self._assign_replication,
         )
-        agent = ClusterAgent(
-            self._identity,
-            worker,
-            lambda address, _, patience: self._network.connect(self.node, address, patience),
-            managers,
-            lambda: self._report,
-            self._rng,
-            lambda assignments: self.on_role(assignments.role),
+        worker = self._worker(
+            self._disk, self.containers, driven, Reports(), self._clock, self._rng
         )
-        loop = asyncio.get_running_loop()
-        agent.routes = lambda: routes_of(self.node, loop.time())
-        agent.machine = self._machine
+        links = node_links(
+            connect=lambda to, _, patience: self._network.connect(self.node, to, patience),
+            describe=self._describe,
+            on_assignments=lambda assignments: self.on_role(assignments.role),
+        )
+        agent = ClusterAgent(self._identity, worker, managers, links, self._rng)
         await self._run_agent(agent)
+
+    def _describe(self) -> Description:
+        routes = routes_of(self.node, asyncio.get_running_loop().time())
+        return Description(self._report, routes, self._volumes(), machine=self._machine())
+
+    def _volumes(self) -> HostVolumes | None:
+        return None
+
+    async def _assign_volumes(self, assigned: AssignedVolumes) -> None:
+        """This host has no volumes."""
+
+    def _assign_replication(self, assigned: AssignedReplication) -> None:
+        """This host has no copies of volumes."""
 
     async def _run_agent(self, agent: ClusterAgent) -> None:
         await agent.restore()

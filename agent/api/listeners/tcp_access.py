@@ -9,12 +9,14 @@ import asyncio
 import socket
 import ssl
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Self
 
 import structlog
 from typing_extensions import override
 
+from agent.loops import Loop, RunLoop
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.common.engine_http import reverse_proxy
@@ -30,7 +32,6 @@ from shoal.model.errors import InvalidArgument, Unavailable
 _log = structlog.get_logger(__name__)
 
 _BACKLOG = 1024
-_RETRY_SECONDS = 5.0
 _HANDSHAKE_SECONDS = 10.0
 
 
@@ -78,43 +79,39 @@ class TcpAccess(TaskOwner):
     """
 
     def __init__(
-        self, config: HostConfig, path: Path, callers: dict[bytes, Caller], clock: Clock
+        self,
+        config: HostConfig,
+        path: Path,
+        callers: dict[bytes, Caller],
+        clock: Clock,
+        run_loop: RunLoop,
     ) -> None:
         super().__init__()
         self._hosts = [parse_host(url) for url in config.hosts]
         self._certificates = Certificates(config, clock)
         self._path = path
         self._callers = callers
+        self._run_loop = run_loop
 
     @override
     async def __aenter__(self) -> Self:
         await super().__aenter__()
         for host in self._hosts:
-            self._start_task(self._listen(host), f"API on {host.address}:{host.port}")
+            listen, address = partial(self._listen, host), f"{host.address}:{host.port}"
+            loop = Loop("API on TCP", listen, of=address, fails_upgrade=False)
+            self._start_task(self._run_loop(loop), f"API on {address}")
         return self
 
     async def _listen(self, host: TcpHost) -> None:
-        """Listen on one address; retry until the address and the certificate files exist.
-
-        A missing address or file must not block the start of the agent and its containers.
-        """
-        last_reason = ""
-        while True:
-            try:
-                self._certificates.context()
-                server = await asyncio.start_server(
-                    self._accept, host.address, host.port, backlog=_BACKLOG
-                )
-            except (InvalidArgument, OSError) as error:
-                if str(error) != last_reason:
-                    _log.warning("API cannot listen on TCP yet", reason=str(error))
-                last_reason = str(error)
-                await asyncio.sleep(_RETRY_SECONDS)
-                continue
-            _log.info("API listens on TCP", address=host.address, port=host.port)
-            # From Python 3.12, `serve_forever` ends only when each client has read its output.
-            with closing(server):
-                await asyncio.Event().wait()
+        """Listen on one address; it fails until the address and the certificate files exist."""
+        self._certificates.context()
+        server = await asyncio.start_server(
+            self._accept, host.address, host.port, backlog=_BACKLOG
+        )
+        _log.info("API listens on TCP", address=host.address, port=host.port)
+        # From Python 3.12, `serve_forever` ends only when each client has read its output.
+        with closing(server):
+            await asyncio.Event().wait()
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._start_task(self._serve(reader, writer), "client on TCP")

@@ -20,7 +20,7 @@ from agent.engine.health.health_check import (
     seconds_until_next,
     timeout_seconds,
 )
-from agent.runtime.host_errors import HOST_ERRORS
+from agent.loops import HOST_ERRORS
 from agent.runtime.runtime import ProbeNotRun
 from shoal.common.clock import Clock, monotonic
 from shoal.model.container import HealthConfig

@@ -270,6 +270,8 @@ class ContainerDns:
 
     async def run(self) -> None:
         """Answer queries and repair rules until cancelled."""
+        if self._containers:  # an earlier run may have failed during a check
+            self._retry_needed.set()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._server.run())
             while True:

@@ -191,6 +191,9 @@ class DnsServiceDiscovery:
 
     async def run(self) -> None:
         """Serve queries, repair rules and retry failures until cancelled."""
+        if self._retries:  # an earlier run has failed
+            self._retry_needed.set()
+        self._has_holds.set()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._dns.run(), name="answers")
             group.create_task(self._end_holds(), name="held virtual IPs")

@@ -14,12 +14,12 @@ from agent.images.store import ImageStore
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from agent.logs.rotation import Rotation, Rotator
+from agent.loops import Loop, RunLoop
 from agent.plugins import mount_calls
 from agent.plugins.client import one_line
 from agent.plugins.managed.layout import Layout
 from agent.plugins.managed.record import PluginRecord
 from agent.plugins.settings import PluginSettings
-from agent.runtime.host_errors import despite_host_errors
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
@@ -43,7 +43,9 @@ class PluginProcesses:
         images: ImageStore,
         logs: LogReader,
         watches: Inotify,
+        run_loop: RunLoop,
     ) -> None:
+        self._run_loop = run_loop
         self.settings = settings
         self._runtime = runtime
         self._images = images
@@ -91,8 +93,8 @@ class PluginProcesses:
         layout = Layout(self.settings, record)
         rotator = Rotator(layout.state, layout.bundle, _ROTATION, self._watches)
         async with asyncio.TaskGroup() as group:
-            name = f"rotate {record.name}"
-            rotating = group.create_task(despite_host_errors(name, rotator.run), name=name)
+            loop = Loop("log rotation", rotator.run, of=record.name, fails_upgrade=False)
+            rotating = group.create_task(self._run_loop(loop), name=f"rotate {record.name}")
             ended = await self._runtime.wait(record.id)
             rotating.cancel()
         return ended.code

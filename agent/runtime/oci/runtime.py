@@ -22,7 +22,8 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from agent.runtime.host_errors import HOST_ERRORS, despite_host_errors
+from agent.loops import HOST_ERRORS
+from agent.runtime.host_errors import despite_host_errors
 from agent.runtime.oci import cgroups, conmon, execution
 from agent.runtime.oci.attach import StdioAttachment
 from agent.runtime.oci.deadlines import CallTimedOut, call_deadline

@@ -82,6 +82,7 @@ class _Restarts:
     def __init__(self, name: str, policy: RestartPolicy, rng: random.Random) -> None:
         self._name, self._policy, self._rng = name, policy, rng
         self._delays = policy.backoff.delays(rng)
+        self._logged = ""
         self.in_a_row = 0
 
     async def attempt(self, run: Callable[[], Awaitable[None]]) -> Exception | None:
@@ -97,7 +98,8 @@ class _Restarts:
         name, in_a_row, delay = self._name, self.in_a_row, next(self._delays)
         if error is None:
             _log.warning("loop ended", loop=name, restart_in=delay)
-        else:
+        elif repr(error) != self._logged or in_a_row.bit_count() == 1:  # else it fills the log
+            self._logged = repr(error)
             _log.error(
                 "loop failed", loop=name, restart_in=delay, in_a_row=in_a_row, exc_info=error
             )

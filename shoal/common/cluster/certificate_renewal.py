@@ -21,7 +21,7 @@ from shoal.common.clock import Clock
 from shoal.common.linux.inotify import MOVED_TO, Inotify
 from shoal.common.pki.certificates import BACKDATE, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore, identity_of
-from shoal.model.errors import ClusterError, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 
 EARLIEST_FRACTION = 0.5
 LATEST_FRACTION = 0.8
@@ -146,6 +146,9 @@ class RenewalLoop:
                 if not is_valid_at(self._current.get(), self._clock.now()):
                     delay = min(delay, URGENT_RETRY_SECONDS)
                 _log.warning("certificate not renewed", reason=str(error), retry_in=delay)
+            except BaseException:
+                self._is_forced |= was_forced  # for the next `run`
+                raise
             else:
                 _log.info(
                     "certificate renewed",
@@ -158,7 +161,10 @@ class RenewalLoop:
 
 
 async def follow_identity(store: IdentityStore, current: CurrentIdentity) -> None:
-    """Watch for identities that another process of this node saves, and load them."""
+    """Watch for identities that another process of this node saves, and load them.
+
+    It raises if one cannot be read. Run it again then.
+    """
     with Inotify().watch(store.directory, MOVED_TO) as changed:
         while True:
             changed.clear()
@@ -175,5 +181,5 @@ async def _load_saved_identity(store: IdentityStore, current: CurrentIdentity) -
     except NotFound:
         # The node is leaving its cluster, and the agent will stop this process.
         _log.info("identity removed")
-    except ClusterError as error:
+    except InvalidArgument as error:  # it is another node's
         _log.warning("identity on disk is unusable", reason=str(error))

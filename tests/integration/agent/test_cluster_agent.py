@@ -12,9 +12,10 @@ from typing_extensions import override
 
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.journal import Journal
-from agent.cluster.session_stream import connect_to_manager
+from agent.cluster.session import Description
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
+from agent.loops import LoopRunner
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
@@ -35,6 +36,7 @@ from shoal.model.objects import NodeDescription, NodeReport
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from tests.doubles.fake_controller import Behaviour, FakeController, FakeHost
+from tests.doubles.node import node_links, worker_links
 from tests.integration.agent.cluster import CLOCK, Lab
 from tests.polling import until
 
@@ -93,6 +95,8 @@ class Rig:
         self.network = Network()
         self.reports = Reports()
         self.hostname = "w1"
+        self.own_manager = ""
+        self.routes: dict[str, str] = {}
         self.seed = 5
 
     def report(self) -> NodeReport:
@@ -100,23 +104,18 @@ class Rig:
 
     def make(self, managers: Sequence[ManagerAddress]) -> ClusterAgent:
         self.reports = Reports()
+        run = LoopRunner(self.state).run
+        driven = worker_links(Payloads(), self.network, run_loop=run)
         worker = Worker(
-            Journal(self.state),
-            self.host,
-            Payloads(),
-            self.network,
-            self.reports,
-            CLOCK,
-            random.Random(4),
+            Journal(self.state), self.host, driven, self.reports, CLOCK, random.Random(4)
         )
-        return ClusterAgent(
-            self.current,
-            worker,
-            connect_to_manager,
-            managers,
-            self.report,
-            random.Random(self.seed),
+        links = node_links(
+            describe=lambda: Description(self.report()),
+            own_manager=self.own_manager,
+            direct=lambda address: self.routes.get(address, address),
+            run_loop=run,
         )
+        return ClusterAgent(self.current, worker, managers, links, random.Random(self.seed))
 
     @asynccontextmanager
     async def running(self, *managers: ManagerAddress) -> AsyncIterator[ClusterAgent]:
@@ -336,14 +335,15 @@ async def test_promoted_node_finds_its_own_manager_after_the_others_are_lost(
     """No assignment has named it: the node had no session since its promotion."""
     async with AsyncExitStack() as stack, AsyncExitStack() as ending:
         lost, _ = await ending.enter_async_context(lab.manager())
+        rig.own_manager = "192.0.2.1:2377"
         agent = await stack.enter_async_context(rig.running(lost))
         await until(lambda: agent.worker.network_applied)
         await ending.aclose()
         async with lab.manager() as (own, _):
-            agent.own_manager = own.address
+            rig.routes[rig.own_manager] = own.address
             assert agent.manager_addresses() == (lost.address,)
             rig.current.replace(lab.identity(rig.node, Role.MANAGER))
-            await until(lambda: agent.state().manager == own.address)
+            await until(lambda: agent.state().manager == rig.own_manager)
 
 
 async def test_removed_node_gets_permission_denied(lab: Lab, rig: Rig) -> None:

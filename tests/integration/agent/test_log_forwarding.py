@@ -7,6 +7,7 @@ from pathlib import Path
 from agent.engine.log_forwarding import LogForwarding
 from agent.logs.files import LOG
 from agent.logs.reader import LogReader
+from agent.loops import run_once
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import HostConfig, LogConfig
 from tests.containers import make_container, make_plugins, make_record
@@ -28,7 +29,7 @@ async def test_last_lines_of_container_that_exited_meanwhile_are_forwarded(
     ):
         server.bind(f"{tmp_path}/server")
         async with (
-            LogForwarding(logs, make_plugins(tmp_path)) as forwarding,
+            LogForwarding(logs, make_plugins(tmp_path), run_once) as forwarding,
             asyncio.timeout(5),
         ):
             forwarding.send_rest(container)

@@ -4,17 +4,20 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.host_cluster import HostCluster
+from agent.cluster.current_node import CurrentNode
+from agent.cluster.host_cluster import HostCluster, Nodes
 from agent.cluster.journal import Journal
 from agent.cluster.network_attachment import AttachmentClient, AttachRequest
-from agent.cluster.session_stream import connect_to_manager
+from agent.cluster.session import Description
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
+from agent.loops import LoopRunner, run_once
 from agent.mesh.host_mesh import Mesh
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
@@ -31,6 +34,7 @@ from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Network, NodeReport
 from shoal.model.spec.network import NetworkSpec
 from tests.doubles.fake_controller import FakeHost
+from tests.doubles.node import node_links, worker_links
 from tests.integration.agent.cluster import CLOCK, Lab
 from tests.integration.agent.test_cluster_agent import Network as Wires
 from tests.integration.agent.test_cluster_agent import Payloads
@@ -78,36 +82,29 @@ class Host:
         self.state = state
         self.known: tuple[ManagerAddress, ...] = ()
         self.config = HostConfig(state=str(state), run=str(state), address="127.0.0.1")
+        self.nodes = Mock(Nodes, make=self._make)
+        self.run_loop = LoopRunner(state).run
 
     def cluster(self) -> HostCluster:
         """Return the host's cluster state as after an agent start."""
         IdentityStore(self.state / "identity").save(self.current.get())
-        return HostCluster(
-            self.config, None, Mesh(self.config), self._make, CLOCK, random.Random(1)
-        )
+        node = CurrentNode()
+        mesh = Mesh(self.config, run_once, node.description_changed)
+        return HostCluster(self.config, None, mesh, node, self.nodes, self.run_loop, CLOCK)
 
-    def _make(
-        self, host: object, current: object, managers: object, told: object
-    ) -> ClusterAgent:
-        reports = Reports()
+    def _make(self, host, current, managers, on_assignments, on_admission) -> ClusterAgent:
+        driven = worker_links(Payloads(), Wires(), run_loop=self.run_loop)
         worker = Worker(
-            Journal(self.state),
-            self.runs,
-            Payloads(),
-            Wires(),
-            reports,
-            CLOCK,
-            random.Random(4),
+            Journal(self.state), self.runs, driven, Reports(), CLOCK, random.Random(4)
         )
-        return ClusterAgent(
-            self.current,
-            worker,
-            connect_to_manager,
-            self.known or managers,  # type: ignore[arg-type]
-            lambda: NodeReport(addr="127.0.0.1"),
-            random.Random(5),
-            told,  # type: ignore[arg-type]
+        links = node_links(
+            own_manager=host.manager_address,
+            describe=lambda: Description(NodeReport(addr="127.0.0.1")),
+            on_assignments=on_assignments,
+            on_admission=on_admission,
+            run_loop=self.run_loop,
         )
+        return ClusterAgent(current, worker, self.known or managers, links, random.Random(5))
 
 
 @pytest.mark.parametrize(
@@ -139,23 +136,23 @@ async def test_container_is_attached_and_detached_idempotently(
         assert cluster.agent is not None
         async with stoppable_group() as group:
             group.start(cluster.agent.run(), name="agent")
-            place = await cluster.attach_network(WISH)
+            place = await cluster.node.attach_network(WISH)
             assert place.network.name == "back"
             assert place.endpoint.addresses[0].endswith("/24")
             assert place.endpoint.aliases == ("db",)
             (endpoint,) = cluster.last_assignments().endpoints.values()
             assert endpoint.names == ("alice", "c" * 12, "db")
-            assert cluster.endpoints() == {place.task: "c" * 64}
+            assert cluster.node.endpoints() == {place.task: "c" * 64}
             assert not host.runs.containers  # a standalone container is not run as a task
-            again = await cluster.attach_network(WISH)
+            again = await cluster.node.attach_network(WISH)
             assert again == place
             with pytest.raises(PermissionDenied, match="not manually attachable"):
-                await cluster.attach_network(replace(WISH, network="closed"))
+                await cluster.node.attach_network(replace(WISH, network="closed"))
             with pytest.raises(NotFound):
-                await cluster.attach_network(replace(WISH, network="nosuch"))
-            await cluster.detach_network(place.task)
-            await cluster.detach_network(place.task)
-            await until(lambda: not cluster.endpoints())
+                await cluster.node.attach_network(replace(WISH, network="nosuch"))
+            await cluster.node.detach_network(place.task)
+            await cluster.node.detach_network(place.task)
+            await until(lambda: not cluster.node.endpoints())
             await until(lambda: not cluster.last_assignments().networks)
             group.stop()
 
@@ -170,15 +167,15 @@ async def test_restarted_agent_restores_its_attachments(lab: Lab, tmp_path: Path
         assert first.agent is not None
         async with stoppable_group() as group:
             group.start(first.agent.run(), name="agent")
-            place = await first.attach_network(WISH)
+            place = await first.node.attach_network(WISH)
             group.stop()
         second = host.cluster()
         await second.restore()
         assert second.agent is not None
-        assert second.endpoints() == {place.task: "c" * 64}  # restored from the journal
+        assert second.node.endpoints() == {place.task: "c" * 64}  # restored from the journal
         async with stoppable_group() as group:
             group.start(second.agent.run(), name="agent")
-            assert await second.attach_network(WISH) == place
+            assert await second.node.attach_network(WISH) == place
             group.stop()
 
 

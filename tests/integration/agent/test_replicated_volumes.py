@@ -13,7 +13,6 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from agent.disk.state_files import StateFiles
 from agent.engine import replicated_volumes, task_volumes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import Engine, EngineSettings
@@ -37,6 +36,7 @@ from shoal.model.replication.records import AssignedReplication, Phase, VolumeRe
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.stored_causes import ended_with_host
 from tests.containers import make_container, make_record
+from tests.doubles.node import engine_links
 from tests.integration.agent.seeded_host import SeededHost, write_files
 from tests.unit.agent.engine.test_task_containers import TASK, Bench
 
@@ -62,8 +62,8 @@ def new_engine(root: Path) -> Engine:
         host_features=HostFeatures(cgroup_parent="/shoal", cgroup_v2=True),
     )
     absent, clock = SimpleNamespace(network_names={}), SystemClock()
-    volumes, files = Volumes(root / "volumes", clock), StateFiles(root / "records")
-    return Engine(settings, absent, absent, absent, volumes, files, clock)
+    volumes, links = Volumes(root / "volumes", clock), engine_links(root / "records")
+    return Engine(settings, absent, absent, absent, volumes, links, clock)
 
 
 def files_of(engine: Engine) -> dict[str, str]:

@@ -11,6 +11,7 @@ import pytest
 from aiohttp import web
 
 from agent.api.listeners.tcp_access import TcpAccess
+from agent.loops import run_once
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import connect
 from shoal.cli.client.endpoint import find_endpoint
@@ -111,7 +112,7 @@ async def test_client_connects_over_tls_only_with_valid_certificates(
     config = HostConfig(
         hosts=(url,), tlscacert=str(ours.file), tlscert=str(certificate), tlskey=str(key)
     )
-    async with TcpAccess(config, api, {}, SystemClock()):
+    async with TcpAccess(config, api, {}, SystemClock(), run_once):
         await asyncio.to_thread(eventually, lambda: is_listening(port), bool)
         with pytest.raises(ClusterError, match=r"needs ca\.pem, cert\.pem and key\.pem"):
             await use(url, tmp_path)

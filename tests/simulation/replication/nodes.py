@@ -19,9 +19,11 @@ from agent.replication.decider import Facts, Plan
 from agent.replication.node_copies import NodeCopies
 from agent.replication.peers import PeerRequest
 from agent.replication.saved_state import SavedState
+from shoal.model.assignment import AssignedVolumes
 from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.replication.records import AssignedReplication
 from shoal.model.volumes.locations import HostVolumes
 from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_data_path import SimulatedDataPath
@@ -146,15 +148,25 @@ class ReplicatingHost(Host):
         await copies.restore()
         copies.set_capacity("", self.data_path.disk.free)
         self._copies = copies
-        agent.worker.assign_replication = copies.assign
-        agent.worker.assign_volumes = self.engine.assign
-        agent.volumes = lambda: HostVolumes(
-            local=self._volume_names(), replication=copies.report()
-        )
         async with asyncio.TaskGroup() as group:
             group.create_task(copies.run())
             group.create_task(self._follow_capacity(copies))
             await super()._run_agent(agent)
+
+    @override
+    def _volumes(self) -> HostVolumes | None:
+        if self._copies is None:  # the agent was killed
+            return None
+        return HostVolumes(local=self._volume_names(), replication=self._copies.report())
+
+    @override
+    async def _assign_volumes(self, assigned: AssignedVolumes) -> None:
+        await self.engine.assign(assigned)
+
+    @override
+    def _assign_replication(self, assigned: AssignedReplication) -> None:
+        if self._copies is not None:
+            self._copies.assign(assigned)
 
     def _environment(self) -> Environment:
         return Environment(

@@ -4,12 +4,11 @@ import asyncio
 
 import pytest
 
-from agent.cluster.session import Session
+from agent.cluster.session import Description, Session
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Unavailable
-from shoal.model.objects import NodeReport
 
 pytestmark = pytest.mark.looptime
 
@@ -48,7 +47,7 @@ class Listener:
 async def test_heartbeat_interval_follows_the_manager() -> None:
     manager = Manager()
     manager.welcome(1)
-    session = Session(manager, Listener(), Reports(), NodeReport, lambda _: None, 5.0)
+    session = Session(manager, Listener(), Reports(), Description, lambda _: None, 5.0)
     began = asyncio.get_running_loop().time()
     async with asyncio.TaskGroup() as group:
         running = group.create_task(outcome(session))

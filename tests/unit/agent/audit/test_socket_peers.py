@@ -8,6 +8,7 @@ from aiohttp import web
 
 from agent.api.listeners.tcp_access import TcpAccess
 from agent.audit.socket_peers import SocketPeers
+from agent.loops import run_once
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, current_caller, encode_caller
@@ -48,7 +49,7 @@ async def test_only_the_manager_may_act_for_another_caller(tmp_path: Path) -> No
     client.load_cert_chain(*authority.sign("ci"))
     async with (
         EngineServer(router, identify=peers.identify) as server,
-        TcpAccess(config, path, peers.on_tcp, SystemClock()),
+        TcpAccess(config, path, peers.on_tcp, SystemClock(), run_once),
     ):
         await server.serve_unix(path)
         user = pwd.getpwuid(os.getuid()).pw_name

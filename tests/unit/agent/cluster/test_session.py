@@ -5,14 +5,14 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from agent.cluster.session import Session
+from agent.cluster.session import Description, Session
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2
 from proto.convert import to_message
 from shoal.model.assignment import AssignedTask, Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ServiceID, TaskID
-from shoal.model.objects import NodeReport, TaskStatus
+from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.polling import until
 
@@ -85,7 +85,7 @@ async def talking(
     wire: Wire, host: Host, reports: Reports, test: Callable[[], Awaitable[None]]
 ) -> Exception:
     """Run the test inside a session, close it, and return its error."""
-    session = Session(wire, host, reports, NodeReport, lambda _: None, 5)
+    session = Session(wire, host, reports, Description, lambda _: None, 5)
 
     async def run() -> Exception:
         with pytest.raises(ClusterError) as caught:
@@ -178,7 +178,7 @@ async def test_session_has_applied_only_once_the_network_follows_its_assignments
     wire, host = Wire(), Host()
     host.network_applied = False
     host.may.set()
-    session = Session(wire, host, Reports(), NodeReport, lambda _: None, 5)
+    session = Session(wire, host, Reports(), Description, lambda _: None, 5)
     async with asyncio.TaskGroup() as group:
         running = group.create_task(session.run())
         wire.assign(1, "a")

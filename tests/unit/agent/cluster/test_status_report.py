@@ -16,6 +16,7 @@ from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.doubles.fake_controller import FakeHost
+from tests.doubles.node import worker_links
 from tests.polling import until
 from tests.unit.agent.cluster.test_session import Host, Wire, talking
 
@@ -109,7 +110,12 @@ async def test_steps_of_a_quick_start_are_one_update(last, seconds):
 async def test_prepared_task_is_reported_at_once_if_it_may_not_start(tmp_path, desired, is_due):
     reports, host, due = Reports(), FakeHost(SystemClock()), {}
     worker = Worker(
-        Journal(tmp_path), host, Mock(), AsyncMock(), reports, SystemClock(), random.Random(1)
+        Journal(tmp_path),
+        host,
+        worker_links(Mock(), AsyncMock()),
+        reports,
+        SystemClock(),
+        random.Random(1),
     )
     put_status = reports.put
 

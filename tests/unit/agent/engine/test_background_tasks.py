@@ -14,6 +14,7 @@ from agent.engine.events import EventBus
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.records import State
 from agent.logs.reader import LogReader
+from agent.loops import run_once
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
@@ -69,8 +70,9 @@ async def test_a_paused_container_is_not_probed(tmp_path: Path) -> None:
         events,
         clock,
         watches,
-        LogForwarding(LogReader(watches), make_plugins(tmp_path)),
+        LogForwarding(LogReader(watches), make_plugins(tmp_path), run_once),
         Volumes(tmp_path / "volumes", clock),
+        run_once,
     )
     background_tasks.reset_health(container)
     async with background_tasks.run_beside(container):

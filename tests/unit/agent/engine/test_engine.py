@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.disk.state_files import StateFiles
 from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
@@ -26,6 +25,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import Internal, InvalidArgument, NotFound, Unavailable
 from tests.containers import make_container, make_record
+from tests.doubles.node import engine_links
 
 
 class Host:
@@ -87,7 +87,7 @@ async def engine(tmp_path: Path, host: Host) -> AsyncIterator[Engine]:
         cast("ImageStore", host),
         cast("HostNetwork", SimpleNamespace(network_names={}, detach=host.detach)),
         Volumes(tmp_path / "volumes", clock),
-        StateFiles(tmp_path / "records"),
+        engine_links(tmp_path / "records"),
         clock,
     ) as made:
         for name in ("a", "b", "c"):

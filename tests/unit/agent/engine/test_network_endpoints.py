@@ -160,8 +160,9 @@ class Cell:
         self.networks = HostNetworks(
             directory / "networks", "i", self.host, self.containers, self.events, SystemClock()
         )
-        self.endpoints = NetworkEndpoints(self.networks, self.host, Links(Registry(Random(0))))
-        self.endpoints.cluster, self.endpoints.dns = self.managers, self.names
+        self.endpoints = NetworkEndpoints(
+            self.networks, self.host, Links(Registry(Random(0))), self.managers, self.names
+        )
         self._directory = directory
 
     async def made(

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from agent.api.listeners.tcp_access import TcpAccess
+from agent.loops import run_once
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -41,7 +42,7 @@ async def connected(path: Path) -> AsyncIterator[Connection]:
         tlscert=certificate,
         tlskey=key,
     )
-    async with TcpAccess(config, path, {}, SystemClock()):
+    async with TcpAccess(config, path, {}, SystemClock(), run_once):
         yield await connect_with_retries(
             lambda: asyncio.open_connection("127.0.0.1", port, ssl=context)
         )
