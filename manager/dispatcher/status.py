@@ -60,7 +60,12 @@ class StatusWriter:
         self._woken = asyncio.Event()
 
     async def store(self, reports: Sequence[Report]) -> None:
-        """Return when all reports are stored or discarded."""
+        """Return when all reports are stored or discarded.
+
+        Raises:
+            Unavailable: they cannot be stored. That ends the session, and the agent sends all
+                its statuses again in the next one.
+        """
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(_Waiting(reports, done))
         self._woken.set()
@@ -72,10 +77,27 @@ class StatusWriter:
             await self._woken.wait()
             self._woken.clear()
             batch, self._waiting = self._waiting, []
+            try:
+                if not await self._try_write(batch):
+                    for entry in batch:  # so that one node's bad report fails no other's
+                        await self._try_write([entry])
+            finally:
+                for entry in batch:
+                    if not entry.done.done():
+                        error = Unavailable("the manager could not store the tasks' statuses")
+                        entry.done.set_exception(error)
+
+    async def _try_write(self, batch: Sequence[_Waiting]) -> bool:
+        try:
             await self._write([report for entry in batch for report in entry.reports])
-            for entry in batch:
-                if not entry.done.done():
-                    entry.done.set_result(None)
+        except Exception:  # noqa: BLE001 - `run` passes the failure on to the sessions
+            _log.exception("statuses not stored", updates=len(batch))
+            self._masks.clear()
+            return False
+        for entry in batch:
+            if not entry.done.done():
+                entry.done.set_result(None)
+        return True
 
     async def _write(self, reports: list[Report]) -> None:
         left = self._newest(reports)

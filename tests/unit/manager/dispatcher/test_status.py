@@ -10,6 +10,7 @@ from manager.store.codec import encode, encode_object
 from manager.store.encryption import Sealer
 from manager.store.kv import DeleteRange, Put
 from shoal.model.changes import Delete
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import NodeSession, Task, TaskStatus
 from shoal.model.states import TaskState as S
@@ -118,3 +119,38 @@ async def test_status_write_is_retried_after_concurrent_task_change() -> None:
         await store(made, report(session, S.RUNNING))
         assert task_of(made).status.state is S.RUNNING
         assert task_of(made).desired_state is S.SHUTDOWN
+
+
+async def test_batch_is_stored_although_its_first_write_raises(monkeypatch) -> None:
+    failures = [OSError("Cannot allocate memory")]
+
+    def encode_or_fail(status: TaskStatus) -> bytes:
+        if failures:
+            raise failures.pop()
+        return encode(status)
+
+    monkeypatch.setattr("manager.dispatcher.status.encode", encode_or_fail)
+    async with simulated_store() as made:
+        await store(made, report(await connected(made), S.RUNNING))
+        assert task_of(made).status.state is S.RUNNING
+
+
+async def test_report_that_cannot_be_stored_fails_only_its_own_update(monkeypatch) -> None:
+    def encode_or_fail(status: TaskStatus) -> bytes:
+        if status.state is S.FAILED:
+            raise ValueError("cannot be encoded")
+        return encode(status)
+
+    monkeypatch.setattr("manager.dispatcher.status.encode", encode_or_fail)
+    async with simulated_store() as made, asyncio.TaskGroup() as group:
+        session = await connected(made)
+        await made.create(make_task("t2", state=S.ASSIGNED))
+        writer = StatusWriter(made.kv, made.memory, Sealer(b"k" * 32))
+        good = group.create_task(writer.store([report(session, S.RUNNING)]))
+        running = group.create_task(writer.run())
+        with pytest.raises(Unavailable, match="could not store"):
+            await writer.store([report(session, S.FAILED, task="t2")])
+        await good
+        await writer.store([report(session, S.COMPLETE, 2)])
+        assert task_of(made).status.state is S.COMPLETE
+        running.cancel()
