@@ -8,6 +8,7 @@ import shutil
 from functools import partial
 from pathlib import Path
 
+from manager.accept_watch import watch_accepting
 from manager.agents import agent_http
 from manager.agents.connections import AgentConnections
 from manager.agents.git_jobs import run_git_job
@@ -142,14 +143,10 @@ class ActiveManager:
         images = ImageLocations(parts.image_hosts, identity, parts.clock, parts.barrier.wait)
         add_ImagesServicer_to_server(images, grpc_server)
         listen_address = self._listen_address()
-        bind(
-            grpc_server,
-            host_and_port(listen_address, self._config.port),
-            identity,
-        )
+        port = bind(grpc_server, host_and_port(listen_address, self._config.port), identity)
         await grpc_server.start()
         try:
-            await grpc_server.wait_for_termination()
+            await watch_accepting(port)
         finally:
             await grpc_server.stop(STOP_SECONDS)
 
