@@ -23,6 +23,7 @@ from agent.wiring import build_agent, open_sockets
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.stalls import watching_stalls
+from shoal.common.cluster.rpc import disable_fork_handlers
 from shoal.common.cluster.vital_files import repair_vital_files
 from shoal.common.host.config import HostConfig, load_config
 from shoal.common.host.damaged_files import DamagedFiles
@@ -47,6 +48,7 @@ def main(config: HostConfig, control_fd: int) -> None:
     has the tasks moved, and stops the remaining containers.
     """
     logging.set_up_logging("agent")
+    disable_fork_handlers()
     startup = StartupMemory()
     configured = _configured(config)
     with asyncio.Runner() as runner, ranking_work_below(configured.cgroup_parent):

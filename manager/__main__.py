@@ -43,6 +43,7 @@ from manager.membership.integrity.repair import Repair
 from manager.membership.secret_files import ManagerFiles
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV
+from manager.store.lease import RENEW_SECONDS
 from manager.store.memory import Memory
 from manager.wiring import Host
 from shoal.common import log
@@ -52,6 +53,7 @@ from shoal.common.aio.stalls import watching_stalls
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import with_advertised_addresses
 from shoal.common.cluster.known_managers import load_managers
+from shoal.common.cluster.rpc import disable_fork_handlers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
@@ -79,6 +81,7 @@ _log = structlog.get_logger("manager")
 def main(config: HostConfig, control_fd: int) -> None:
     """Run until SIGTERM."""
     log.set_up_logging("manager")
+    disable_fork_handlers()
     startup = StartupMemory()
     with asyncio.Runner() as runner, ranking_work_below(config.cgroup_parent):
         resolve_names_in_dedicated_threads(runner.get_loop())
@@ -111,7 +114,7 @@ async def _run_until_sigterm(
 
     loop.call_later(STARTUP_SECONDS, end_startup)
     try:
-        with watching_stalls():
+        with watching_stalls(RENEW_SECONDS):  # it wakes then anyway, for its leases
             await manager.run()
     except asyncio.CancelledError:
         _log.info("manager stopped")

@@ -21,7 +21,7 @@ _log = structlog.get_logger(__name__)
 REVOKE_DEADLINE = 1.0
 SHORT_TTL = 3
 """The seconds of the leader's and the sessions' leases, unless the manager is overloaded."""
-_RENEW_SECONDS = 0.9
+RENEW_SECONDS = 0.9
 
 
 class LeaseSettings(Struct, frozen=True):
@@ -44,12 +44,12 @@ class LeaseSettings(Struct, frozen=True):
 
 def lease_of_length(ttl: int) -> LeaseSettings:
     """Return the settings for a lease that is renewed as often as a short one."""
-    return LeaseSettings(ttl, _RENEW_SECONDS / ttl, min(0.1, _RENEW_SECONDS / ttl))
+    return LeaseSettings(ttl, RENEW_SECONDS / ttl, min(0.1, RENEW_SECONDS / ttl))
 
 
 async def sleep_until_renewal() -> None:
     """Sleep until the process wakes anyway to renew such leases."""
-    await asyncio.sleep(_next_multiple(_RENEW_SECONDS) - monotonic())
+    await asyncio.sleep(_next_multiple(RENEW_SECONDS) - monotonic())
 
 
 def _next_multiple(period: float) -> float:

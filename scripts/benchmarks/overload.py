@@ -3,8 +3,8 @@
 Each host's supervisor, agent, manager and etcd, with the programs that they start, share a
 quota. The cluster has apps with built images and volumes, scheduled backups and a git source.
 A deploy, a backup and a deploy from git take turns until the time is over; each result lists
-their seconds, with null for a failure. The target is that they finish, and that the leader
-changes at most twice.
+their seconds, with null for a failure. The target is that they finish, that no daemon
+restarts, and that the leader changes at most twice.
 """
 
 import os
@@ -38,6 +38,7 @@ def overload(share: float, minutes: float, apps: int) -> dict[str, Any]:
         user.must("backup", "schedule", "*/5 * * * *", "--to", backups, "--volumes")
         user.must("backup", "now")
         before, containers = _node_events(cluster), cluster.containers()
+        daemons = _daemons(cluster)
         with ExitStack() as quotas:
             for host in cluster.hosts:
                 quotas.enter_context(cpu_quota(cluster.name, host, share))
@@ -51,6 +52,7 @@ def overload(share: float, minutes: float, apps: int) -> dict[str, Any]:
             "seconds": seconds,
             "leader_changes": events.count("lead"),
             "nodes_down": events.count("down"),
+            "restarted_daemons": len(daemons - _daemons(cluster)),
             # The deploys replace two.
             "replaced_containers": len(containers.items() - cluster.containers().items()),
             **result,
@@ -115,6 +117,10 @@ def _work(user: _User, shop: GitApp, until: float) -> dict[str, Any]:
         "git_deploy_s": from_git,
         "problems": sorted(problems),
     }
+
+
+def _daemons(cluster: Cluster) -> set[int]:
+    return {pid for host in cluster.hosts for pid in cluster.daemons(host)}
 
 
 def _node_events(cluster: Cluster) -> list[str]:

@@ -24,6 +24,7 @@ from shoal.common.cluster.advertise import (
 )
 from shoal.common.cluster.host_addresses import addresses_by_interface, is_own_address
 from shoal.common.host.config import HostConfig
+from shoal.supervisor.host_errors import HOST_ERRORS
 
 _log = structlog.get_logger("shoal.supervisor")
 _POLL_SECONDS = 1.0
@@ -46,7 +47,11 @@ class AddressWatch:
     def tick(self) -> bool:
         """Run the check if it is due; return True if the address changed."""
         is_due = self.deadline is not None and monotonic() >= self.deadline
-        return (is_due or self.is_waiting_for_mesh) and self._check()
+        try:
+            return (is_due or self.is_waiting_for_mesh) and self._check()
+        except HOST_ERRORS:
+            self.deadline = monotonic() + _POLL_SECONDS
+            raise
 
     def _check(self) -> bool:
         was_waiting, self.deadline = self.deadline is not None, None

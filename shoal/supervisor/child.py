@@ -1,7 +1,7 @@
 """Start, watch, restart and stop one child process.
 
-Nothing here blocks: the supervisor's loop calls `handle_exit` when `pidfd` is readable and
-`tick` at `deadline`.
+Nothing here blocks: the supervisor's loop calls `handle_exit` once `has_exited`, and `tick` at
+`deadline`. Only this class reaps the process, so its pid is never another process's.
 """
 
 import os
@@ -10,8 +10,11 @@ from collections.abc import Callable
 
 import structlog
 
+from shoal.common.aio.pulse import Pulse
 from shoal.common.clock import monotonic
 from shoal.supervisor.crash_record import CrashRecord
+from shoal.supervisor.hang_watch import HUNG_SECONDS, HangWatch
+from shoal.supervisor.host_errors import HOST_ERRORS, is_shortage
 from shoal.supervisor.last_error import LastError
 
 _log = structlog.get_logger("shoal.supervisor")
@@ -22,6 +25,8 @@ _FIRST_DELAY = 0.1
 _MAX_DELAY = 5.0
 STOP_SECONDS = 10.0
 _OUT_OF_MEMORY = "possibly out of memory"
+_PATIENCE_IN_CRASH_LOOP = 4
+"""A child that keeps failing may hang this many times as long, in case it is only slow."""
 
 
 def restart_delay(failures: int) -> float:
@@ -34,7 +39,8 @@ def restart_delay(failures: int) -> float:
 class Child:
     """A supervised program with at most one process, controlled by `start` and `stop`.
 
-    `spawn` creates the process and returns its pid, or raises OSError.
+    `spawn` creates the process and returns its pid, or raises OSError. A process with a
+    `pulse` is killed and restarted if it hangs.
 
     Attributes:
         is_ready: the process has reported that it serves.
@@ -42,7 +48,12 @@ class Child:
     """
 
     def __init__(
-        self, name: str, spawn: Callable[[], int], crashes: CrashRecord, last_error: LastError
+        self,
+        name: str,
+        spawn: Callable[[], int],
+        crashes: CrashRecord,
+        last_error: LastError,
+        pulse: Pulse | None = None,
     ) -> None:
         self.name = name
         self.crashes = crashes
@@ -50,7 +61,9 @@ class Child:
         self.is_ready = False
         self.fails_to_serve = False
         self.pid: int | None = None
-        self.pidfd = -1
+        self.pulse = pulse
+        self._watch: HangWatch | None = None
+        self._hang = ""
         self._spawn = spawn
         self._wanted = False
         self._is_held = False
@@ -63,7 +76,8 @@ class Child:
     def start(self, then: Callable[[str], None]) -> None:
         """Start the program; call `then` with "" on success or with the error.
 
-        A failed first start is not retried; the caller may try again.
+        If the host lacks a resource, the start counts as a success and is retried. After
+        other errors it is not; the caller may try again.
         """
         if self._stopping:
             self._on_stopped.append(lambda: self.start(then))
@@ -71,11 +85,13 @@ class Child:
         if self.pid is None and not self._is_held:
             try:
                 self._start_process()
-            except OSError as error:
-                self._next_tick = None
-                self._wanted = False
-                then(f"{self.name} cannot be started: {error}")
-                return
+            except HOST_ERRORS as error:
+                if not is_shortage(error):
+                    self._next_tick = None
+                    self._wanted = False
+                    then(f"{self.name} cannot be started: {error}")
+                    return
+                self._retry_start(error)
         self._wanted = True
         then("")
 
@@ -112,7 +128,8 @@ class Child:
         if not self._stopping:
             self._stopping = True
             self._next_tick = monotonic() + limit
-            signal.pidfd_send_signal(self.pidfd, number)
+            self._watch = None
+            os.kill(self.pid, number)
 
     def postpone_kill(self, seconds: float) -> None:
         """Give a stopping program `seconds` more before it is killed."""
@@ -122,26 +139,48 @@ class Child:
     @property
     def deadline(self) -> float | None:
         """The monotonic time at which `tick` must be called next."""
-        return self._next_tick
+        due = (self._next_tick, self._watch.deadline if self._watch else None)
+        return min((time for time in due if time is not None), default=None)
 
     def tick(self) -> None:
         """Restart the process, kill it, or count it as steady, if its deadline has passed."""
+        self._kill_if_hung()
         if self._next_tick is None or monotonic() < self._next_tick:
             return
         self._next_tick = None
         if self.pid is None:
             self._restart()
+        elif self._watch is not None and not self._watch.is_beating:
+            self._next_tick = self._watch.deadline
         elif not self._stopping:
             self.crashes.clear()
         else:
             _log.warning(
                 "child killed after the time limit for stopping", child=self.name, pid=self.pid
             )
-            signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
+            os.kill(self.pid, signal.SIGKILL)
+
+    def _kill_if_hung(self) -> None:
+        watch = self._watch
+        if self.pid is None or watch is None or monotonic() < watch.deadline:
+            return
+        watch.check()
+        patience = 1 if self.crashes.problem is None else _PATIENCE_IN_CRASH_LOOP
+        if watch.seconds >= HUNG_SECONDS * patience:
+            os.kill(self.pid, signal.SIGKILL)  # first, because the log may block
+            self._hang, self._watch, self._next_tick = watch.cause, None, None
+            _log.error("hung child killed", child=self.name, pid=self.pid, cause=self._hang)
+
+    def has_exited(self) -> bool:
+        """Whether the process waits for `handle_exit`."""
+        flags = os.WEXITED | os.WNOHANG | os.WNOWAIT
+        return self.pid is not None and os.waitid(os.P_PID, self.pid, flags) is not None
 
     def handle_exit(self) -> None:
         """Reap the process and, unless it was stopped, restart it with backoff."""
-        result = os.waitid(os.P_PIDFD, self.pidfd, os.WEXITED | os.WNOHANG)
+        if self.pid is None:
+            return
+        result = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG)
         if result is None:
             return
         lifetime = monotonic() - self._started
@@ -151,18 +190,22 @@ class Child:
             cause=_describe_exit(result),
             lifetime=round(lifetime, 3),
         )
-        os.close(self.pidfd)
-        self.pid, self.pidfd, self._next_tick = None, -1, None
+        self.pid, self._watch, self._next_tick = None, None, None
+        hang, self._hang = self._hang, ""
         error, was_ready, self.is_ready = self.last_error.take(), self.is_ready, False
         if self._stopping or not self._wanted:
             self._finish_stop(log)
             return
         was_killed = result.si_code == os.CLD_KILLED and result.si_status == signal.SIGKILL
         self.fails_to_serve = not (was_ready and was_killed)
-        self.crashes.add(
-            _describe_exit(result), _OUT_OF_MEMORY if was_killed else error, lifetime
-        )
-        self._failures = 1 if lifetime >= _HEALTHY_SECONDS else self._failures + 1
+        if hang:
+            self.crashes.add("killed because it hung", hang, lifetime)
+        else:
+            cause = _OUT_OF_MEMORY if was_killed else error
+            self.crashes.add(_describe_exit(result), cause, lifetime)
+        keeps_hanging = hang and self.crashes.problem is not None
+        was_healthy = lifetime >= _HEALTHY_SECONDS and not keeps_hanging
+        self._failures = 1 if was_healthy else self._failures + 1
         delay = restart_delay(self._failures)
         log.error("child exited unexpectedly", restart_in=delay)
         self._next_tick = monotonic() + delay
@@ -180,19 +223,22 @@ class Child:
     def _restart(self) -> None:
         try:
             self._start_process()
-        except OSError as error:
-            self._failures += 1
-            self.fails_to_serve = True
-            self.crashes.add("not started", str(error), 0)
-            delay = restart_delay(self._failures)
-            _log.error(
-                "child cannot be started", child=self.name, cause=str(error), restart_in=delay
-            )
-            self._next_tick = monotonic() + delay
+        except HOST_ERRORS as error:
+            self._retry_start(error)
+
+    def _retry_start(self, error: BaseException) -> None:
+        self._failures += 1
+        self.fails_to_serve = True
+        delay, cause = restart_delay(self._failures), str(error) or repr(error)
+        self._next_tick = monotonic() + delay
+        self.crashes.add("not started", cause, 0)
+        _log.error("child cannot be started", child=self.name, cause=cause, restart_in=delay)
 
     def _start_process(self) -> None:
+        if self.pulse is not None:
+            self.pulse.count = 0
         self.pid = self._spawn()
-        self.pidfd = os.pidfd_open(self.pid)
+        self._watch = HangWatch(self.pid, self.pulse) if self.pulse else None
         self._started = monotonic()
         self._next_tick = None
         if self.crashes.problem is not None:

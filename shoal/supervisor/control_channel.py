@@ -3,6 +3,7 @@
 Each fork of agent or manager creates a new channel. Nothing here blocks.
 """
 
+import contextlib
 import os
 import socket
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from shoal.common.host.supervisor_messages import (
     NumberedRequest,
     Reply,
 )
+from shoal.supervisor.host_errors import is_shortage
 
 _log = structlog.get_logger("shoal.supervisor")
 
@@ -28,10 +30,15 @@ class ControlChannel:
         self.child = child
         self.socket = end
         self.open = True
+        self._unsent: tuple[Reply, list[int]] | None = None
         end.setblocking(False)
 
     def receive(self) -> tuple[NumberedRequest, list[int]] | None:
-        """Return the next request and its descriptors, or None (then check `open`)."""
+        """Return the next request and its descriptors, or None (then check `open`).
+
+        Raises:
+            OSError: the host lacks memory; the request stays in the channel.
+        """
         descriptors: list[int] = []
         try:
             data, descriptors, _, _ = socket.recv_fds(
@@ -43,6 +50,8 @@ class ControlChannel:
         except BlockingIOError:
             pass
         except (OSError, msgspec.MsgspecError) as error:
+            if is_shortage(error):
+                raise
             _log.error("control channel broken", child=self.child, cause=str(error))
             self.close()
         for descriptor in descriptors:
@@ -51,12 +60,22 @@ class ControlChannel:
 
     def send(self, reply: Reply, descriptors: list[int]) -> None:
         """Send a reply. It is dropped if the child has exited or is not reading."""
-        if not self.open:
+        self._unsent = reply, descriptors
+        with contextlib.suppress(OSError):  # the loop calls `send_pending` too
+            self.send_pending()
+
+    def send_pending(self) -> None:
+        """Send the last reply if it is still due; raise OSError if the host lacks memory."""
+        if self._unsent is None or not self.open:
             return
+        reply, descriptors = self._unsent
         try:
             socket.send_fds(self.socket, [msgspec.json.encode(reply)], descriptors)
         except OSError as error:
+            if is_shortage(error) and not isinstance(error, BlockingIOError):
+                raise
             _log.warning("reply not delivered", child=self.child, cause=str(error))
+        self._unsent = None
 
     def close(self) -> None:
         self.open = False

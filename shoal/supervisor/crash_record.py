@@ -1,5 +1,7 @@
 """Counts a child's crashes, and reports it as a problem of the host while they repeat."""
 
+import contextlib
+
 from shoal.common.host.daemon_problems import OF_DAEMON
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.host_problems import HostProblem, Remedy
@@ -29,6 +31,7 @@ class CrashRecord:
         self._problems = problems
         self._count = 0
         self._longest = 0.0
+        self._is_published = False
         self.clear()  # an earlier supervisor's report
 
     @property
@@ -55,9 +58,24 @@ class CrashRecord:
             f" {_EFFECTS[self._name]}",
             remedies=(Remedy(label="Read the log", command="journalctl -u shoal -n 200"),),
         )
-        self._problems.report(self.problem)
+        self._publish_soon()
 
     def clear(self) -> None:
         """End the problem, because the child runs steadily or is no longer wanted."""
         self.problem, self._count, self._longest = None, 0, 0.0
-        self._problems.end(OF_DAEMON + self._name)
+        self._publish_soon()
+
+    def publish(self) -> None:
+        """Bring the host's list of problems up to date, or raise OSError."""
+        if self._is_published:
+            return
+        if self.problem is None:
+            self._problems.end(OF_DAEMON + self._name)
+        else:
+            self._problems.report(self.problem)
+        self._is_published = True
+
+    def _publish_soon(self) -> None:
+        self._is_published = False
+        with contextlib.suppress(OSError):  # the loop calls `publish` too
+            self.publish()

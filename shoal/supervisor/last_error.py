@@ -47,7 +47,8 @@ class LastError:
 
     def take(self) -> str:
         """Return the error of the process that has exited; "" if it reported none."""
-        self.read()
+        with contextlib.suppress(OSError):  # the exit counts without its cause, too
+            self.read()
         self._add([self._unfinished] if self._unfinished else [])
         error = self._fatal or self._last
         self._unfinished, self._last, self._fatal = b"", "", ""

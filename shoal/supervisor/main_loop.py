@@ -1,12 +1,14 @@
 """The supervisor's main loop: a single thread without asyncio, so that it can fork at any time.
 
-It waits for child exits (pidfds), requests (control channels), signals, and the next deadline
-to start or kill a child.
+It waits for signals (SIGCHLD too, which unlike a pidfd cannot fail to open), requests (control
+channels), and the next deadline to start, check or kill a child. No error of the host ends it.
 """
 
 import os
 import select
 import signal
+import time
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -21,7 +23,9 @@ from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDesc
 from shoal.common.host.upgrade_problem import report_upgrade_failure
 from shoal.model import state_records
 from shoal.supervisor.address_watch import AddressWatch
+from shoal.supervisor.child import Child
 from shoal.supervisor.desired_processes import save_pids
+from shoal.supervisor.host_errors import RETRY_SECONDS, Steps
 from shoal.supervisor.processes import Processes, Programs
 from shoal.supervisor.request_handler import RequestHandler
 from shoal.supervisor.systemd import Systemd
@@ -59,7 +63,9 @@ class Supervisor:
         self._pids_file = Path(config.run) / "pids.json"
         self._stop_containers_file = Path(config.run) / STOP_CONTAINERS_FILE
         self._written_pids: Pids | None = None
-        self._got_stop_signal = False
+        self._steps = Steps()
+        self._ready: set[int] = set()
+        self._stop_signals: set[int] = set()
         self._stopping = False
         self._stopped = False
 
@@ -71,46 +77,61 @@ class Supervisor:
     def run(self) -> bool:
         """Run until all children exit; return False after a signal, True to re-exec."""
         for number in _STOP_SIGNALS:
-            signal.signal(number, lambda *_: None)
+            signal.signal(number, lambda got, _: self._stop_signals.add(got))
+        signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)
         self._hold_for_mesh()
         self._request_handler.start_all(only_agent=self._needs_admission)
         while not self._stopped:
-            self._write_pids()
+            self._steps.run("pid file", self._write_pids)
+            if not self._steps.run("wait", self._wait):
+                time.sleep(RETRY_SECONDS)
             self._step()
-        self._pids_file.unlink(missing_ok=True)
+        self._steps.run("pid file", partial(self._pids_file.unlink, missing_ok=True))
         _log.info("supervisor stopped")
-        return not self._got_stop_signal
+        return not self._stop_signals
 
     def _step(self) -> None:
-        ready = self._wait()
-        if self._signal_reader in ready:
-            self._handle_signals()
-        self._processes.error_responder.serve(ready)
-        self._handle_children(ready)
-        for name in tuple(self._processes.channels):
-            channel = self._processes.channels[name]
-            if channel.open and channel.socket.fileno() in ready:
-                self._read_channel(name)
-        for child in self._processes.children:
-            child.tick()
-        if self._processes.outdated and not self._stopping:
+        processes, run = self._processes, self._steps.run
+        run("signals", self._handle_signals)
+        run("API clients", partial(processes.error_responder.serve, self._ready))
+        for child in processes.children:
+            run(f"errors of {child.name}", partial(self._read_errors, child))
+            run(f"exit of {child.name}", partial(self._handle_exit, child))
+        for child in processes.children:
+            run(f"requests of {child.name}", partial(self._serve_channel, child.name))
+        for child in processes.children:
+            run(f"deadline of {child.name}", child.tick)
+            run(f"problem of {child.name}", child.crashes.publish)
+        if processes.outdated and not self._stopping:
             _log.warning("programs were upgraded, restarting the supervisor")
             self._stop_children()
-        if self._address_watch.tick() and not self._stopping:
-            self._stop_children()  # all restart with the new address
+        run("address", self._follow_address)
         self._hold_for_mesh()
         self._answer_for_agent()
+        for name, channel in processes.channels.items():
+            run(f"reply to {name}", channel.send_pending)
+        run("systemd", self._systemd.send_pending)
 
-    def _handle_children(self, ready: set[int]) -> None:
-        for child in self._processes.children:
-            if child.last_error.reader in ready:
-                child.last_error.read()
-            if child.pid is not None and child.pidfd in ready:
-                self._read_channel(child.name)
-                child.handle_exit()
-                if child is self._processes.agent and child.crashes.problem is not None:
-                    self._open_api_socket()
+    def _follow_address(self) -> None:
+        if self._address_watch.tick() and not self._stopping:
+            self._stop_children()  # all restart with the new address
+
+    def _read_errors(self, child: Child) -> None:
+        if child.last_error.reader in self._ready:
+            child.last_error.read()
+
+    def _handle_exit(self, child: Child) -> None:
+        if child.has_exited():
+            self._read_channel(child.name)
+            child.handle_exit()
+            if child is self._processes.agent and child.crashes.problem is not None:
+                self._open_api_socket()
+
+    def _serve_channel(self, name: str) -> None:
+        channel = self._processes.channels.get(name)
+        if channel is not None and channel.open and channel.socket.fileno() in self._ready:
+            self._read_channel(name)
 
     def _answer_for_agent(self) -> None:
         """Give API clients the cause while the agent keeps crashing."""
@@ -141,8 +162,9 @@ class Supervisor:
         for child in (self._processes.etcd, self._processes.manager):
             child.hold(is_held=self._address_watch.is_waiting_for_mesh)
 
-    def _wait(self) -> set[int]:
-        """Return the descriptors that are ready; none if a deadline came first."""
+    def _wait(self) -> None:
+        """Find the descriptors that are ready; none if a deadline came first."""
+        self._ready = set()
         poll = select.poll()
         poll.register(self._signal_reader, select.POLLIN)
         responder = self._processes.error_responder
@@ -150,35 +172,30 @@ class Supervisor:
             poll.register(descriptor, select.POLLIN)
         for child in self._processes.children:
             poll.register(child.last_error.reader, select.POLLIN)
-            if child.pid is not None:
-                poll.register(child.pidfd, select.POLLIN)
         for channel in self._processes.channels.values():
             if channel.open:
                 poll.register(channel.socket, select.POLLIN)
         due = (
             self._address_watch.deadline,
             responder.deadline,
+            self._steps.deadline,
             *(c.deadline for c in self._processes.children),
         )
         deadlines = [deadline for deadline in due if deadline is not None]
         timeout = None
         if deadlines:
             timeout = max(0.0, min(deadlines) - monotonic()) * 1000 + 1
-        return {descriptor for descriptor, _ in poll.poll(timeout)}
+        self._ready = {descriptor for descriptor, _ in poll.poll(timeout)}
 
     def _handle_signals(self) -> None:
-        numbers = set(os.read(self._signal_reader, 256))
-        if self._got_stop_signal or not numbers & set(_STOP_SIGNALS):
+        if self._signal_reader in self._ready:
+            os.read(self._signal_reader, 256)
+        if self._stopping or not self._stop_signals:
             return
-        self._got_stop_signal = True
-        _log.info(
-            "supervisor stopping", signals=[signal.Signals(n).name for n in sorted(numbers)]
-        )
-        if not self._stopping:
-            for_good = (
-                self._stop_containers_file.exists() or self._systemd.is_machine_stopping()
-            )
-            self._stop_children(is_machine_stopping=for_good)
+        for_good = self._stop_containers_file.exists() or self._systemd.is_machine_stopping()
+        names = [signal.Signals(number).name for number in sorted(self._stop_signals)]
+        _log.info("supervisor stopping", signals=names)
+        self._stop_children(is_machine_stopping=for_good)
 
     def _stop_children(self, *, is_machine_stopping: bool = False) -> None:
         self._stopping = True

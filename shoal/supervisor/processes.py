@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.common.aio.pulse import Pulse
 from shoal.common.host.config import HostConfig
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_messages import Pids
@@ -82,7 +83,9 @@ class Processes:
 
     def _child(self, name: str, spawn: Callable[[], int]) -> Child:
         crashes = CrashRecord(name, HostProblems(self._config.run))
-        return Child(name, spawn, crashes, LastError(is_log=name == "etcd"))
+        is_etcd = name == "etcd"
+        pulse = None if is_etcd else Pulse()
+        return Child(name, spawn, crashes, LastError(is_log=is_etcd), pulse)
 
     @property
     def children(self) -> tuple[Child, ...]:
@@ -116,26 +119,24 @@ class Processes:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
         def run() -> int | None:
-            ours.close()
             self._close_inherited(child)
+            if child.pulse is not None:
+                child.pulse.adopt()
             program = importlib.import_module(module)
             StartupMemory().release()
             result: int | None = program.main(self._config, theirs.detach())
             return result
 
-        pid = fork_program(f"shoal-{name}", run, child.last_error.writer)
-        theirs.close()
-        self.channels[name] = ControlChannel(name, ours)
-        return pid
+        with theirs:
+            self.channels[name] = ControlChannel(name, ours)
+            return fork_program(f"shoal-{name}", run, child.last_error.writer)
 
     def _close_inherited(self, forked: Child) -> None:
         """Close descriptors in a forked child that only the supervisor may have."""
         for channel in self.channels.values():
             channel.close()
         self.error_responder.close()
-        pidfds = [child.pidfd for child in self.children if child.pid is not None]
         for descriptor in (
-            *pidfds,
             *(child.last_error.reader for child in self.children),
             *(child.last_error.writer for child in self.children if child is not forked),
             *self._private_descriptors,
@@ -155,6 +156,7 @@ class Processes:
             if path.is_socket():
                 path.unlink()
         argv = (*self.etcd_command.argv, *self.etcd_extra_flags)
-        self.etcd_extra_flags = ()
         log = self.etcd.last_error.writer
-        return execute("etcd", argv, self.etcd_command.env, directory, self._locks, log)
+        pid = execute("etcd", argv, self.etcd_command.env, directory, self._locks, log)
+        self.etcd_extra_flags = ()
+        return pid

@@ -76,6 +76,7 @@ class RequestHandler:
         """Start the desired etcd, unless this supervisor has already started one."""
         if self._desired.etcd is not None and self._processes.etcd_command is None:
             self._processes.etcd_command = self._desired.etcd
+            self._processes.etcd_extra_flags = ()
             self._processes.etcd.start_supervised()
 
     def _hold_etcd(self, reply: SendReply) -> None:
@@ -217,9 +218,7 @@ class RequestHandler:
         before = self._desired
 
         def started(error: str) -> None:
-            if error:
-                self._save(before)
-            reply(error)
+            reply(self._undo(before, error) if error else "")
 
         self._save(msgspec.structs.replace(before, manager=True))
         self._resume_etcd()
@@ -233,7 +232,8 @@ class RequestHandler:
 
         def started(error: str) -> None:
             if error:  # do not keep a command that cannot be executed
-                self._save(before)
+                processes.etcd_extra_flags = ()
+                error = self._undo(before, error)
             reply(error)
 
         def begin() -> None:
@@ -245,6 +245,14 @@ class RequestHandler:
             processes.etcd.stop(begin)
         else:
             processes.etcd.start(started)
+
+    def _undo(self, before: DesiredProcesses, error: str) -> str:
+        """Restore the record after a failed start, and return the error for the reply."""
+        try:
+            self._save(before)
+        except OSError as failure:
+            return f"{error}; and the host cannot save its roles: {failure}"
+        return error
 
     def _save(self, desired: DesiredProcesses) -> None:
         if desired != self._desired:

@@ -69,14 +69,17 @@ def execute(
     parent = os.getpid()
     environment = {**os.environ, **env}
     reader, writer = os.pipe2(os.O_CLOEXEC)
-    pid = _fork()
+    try:
+        pid = _fork()
+    except BaseException:
+        os.close(reader)
+        os.close(writer)
+        raise
     if pid:
         os.close(writer)
-        with open(reader, "rb") as report:
-            error_number = report.read()
-        if error_number:
+        if error_number := _read_error_number(reader):
             os.waitpid(pid, 0)
-            raise OSError(int(error_number), os.strerror(int(error_number)), argv[0])
+            raise OSError(error_number, os.strerror(error_number), argv[0])
         return pid
     try:
         _set_up_child(name, parent)
@@ -94,6 +97,16 @@ def execute(
         _exit(127)
 
 
+def _read_error_number(reader: int) -> int:
+    """Wait until the child executes its program (0) or fails to, and close the pipe."""
+    try:
+        return int(os.read(reader, 16) or 0)
+    except OSError:  # the child exists, and must be supervised: its exit shows a failure
+        return 0
+    finally:
+        os.close(reader)
+
+
 def _fork() -> int:
     """Fork; signals stay blocked in the child until `_set_up_child`.
 
@@ -101,9 +114,12 @@ def _fork() -> int:
     """
     _flush_output()
     before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    pid = os.fork()
-    if pid:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    pid = None
+    try:
+        pid = os.fork()
+    finally:
+        if pid != 0:
+            signal.pthread_sigmask(signal.SIG_SETMASK, before)
     return pid
 
 

@@ -5,6 +5,7 @@ The supervisor reports readiness, and has systemd store listening sockets across
 or etcd would report itself ready.
 """
 
+import contextlib
 import fcntl
 import os
 import socket
@@ -12,6 +13,8 @@ import subprocess
 from collections.abc import Mapping
 
 import structlog
+
+from shoal.supervisor.host_errors import is_shortage
 
 _log = structlog.get_logger("shoal.supervisor")
 _NOTIFY_VARIABLE = "NOTIFY_SOCKET"
@@ -39,6 +42,7 @@ class Systemd:
 
     def __init__(self) -> None:
         self._address = os.environ.pop(_NOTIFY_VARIABLE, "")
+        self._is_ready_unsent = False
         self.passed = _passed_descriptors()
         for name in _PASSED_VARIABLES:
             os.environ.pop(name, None)
@@ -47,7 +51,20 @@ class Systemd:
 
     def notify_ready(self) -> None:
         """Report that this host is ready. May be repeated."""
-        self._notify("READY=1")
+        self._is_ready_unsent = True
+        with contextlib.suppress(OSError):  # the loop calls `send_pending` too
+            self.send_pending()
+
+    def send_pending(self) -> None:
+        """Report readiness if that is still due: systemd would wait for it for ever.
+
+        Raises:
+            OSError: the host lacks memory or descriptors.
+        """
+        if self._is_ready_unsent:
+            if (error := self._notify("READY=1")) is not None and is_shortage(error):
+                raise error
+            self._is_ready_unsent = False
 
     def store_descriptor(self, name: str, descriptor: int) -> None:
         """Store a descriptor in systemd until the unit is fully stopped."""
@@ -91,10 +108,10 @@ class Systemd:
         passed = (str(os.getpid()), str(len(descriptors)), ":".join(descriptors))
         os.environ.update(zip(_PASSED_VARIABLES, passed, strict=True))
 
-    def _notify(self, message: str, *descriptors: int) -> None:
-        """Send one datagram; do nothing if systemd does not run the supervisor."""
+    def _notify(self, message: str, *descriptors: int) -> OSError | None:
+        """Send one datagram if systemd runs the supervisor; log and return an error."""
         if not self._address:
-            return
+            return None
         address = self._address
         if address.startswith("@"):  # an abstract socket, which is not a file
             address = "\0" + address[1:]
@@ -104,3 +121,5 @@ class Systemd:
                 socket.send_fds(notify_socket, [message.encode()], descriptors)
         except OSError as error:
             _log.warning("systemd not notified", message=message, reason=str(error))
+            return error
+        return None

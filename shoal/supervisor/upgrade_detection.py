@@ -9,6 +9,9 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
+from shoal.supervisor.host_errors import is_shortage
+
+_IMPORT_SECONDS = 300.0
 _IMPORT_PROGRAM = (
     "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
 )
@@ -33,7 +36,9 @@ class LoadedModules:
 def _stamp(file: str) -> tuple[int, ...]:
     try:
         found = os.stat(file)
-    except OSError:
+    except OSError as error:
+        if is_shortage(error):  # says nothing about the file
+            raise
         return ()
     return found.st_ino, found.st_size, found.st_mtime_ns
 
@@ -41,5 +46,10 @@ def _stamp(file: str) -> tuple[int, ...]:
 def import_error(modules: Sequence[str]) -> str:
     """Return why a new process could not import the modules; "" if it can."""
     command = [sys.executable, "-c", _IMPORT_PROGRAM, *modules]
-    tried = subprocess.run(command, capture_output=True, text=True, check=False)
+    try:
+        tried = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=_IMPORT_SECONDS
+        )
+    except subprocess.TimeoutExpired:
+        return f"importing them took over {_IMPORT_SECONDS:.0f} s"
     return tried.stderr.strip().rpartition("\n")[2] if tried.returncode else ""

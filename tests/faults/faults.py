@@ -191,8 +191,12 @@ def pause(now: Round) -> Iterator[None]:
     names = now.chance.choice([["agent"], ["manager"], ["etcd"], ["host", *_daemons("m1")]])
     host = now.victim(HOSTS if "agent" in names else MANAGERS, unreachable="agent" in names)
     symptom = _lost(host) if "agent" in names else reported_by(host, "hung/|store/")
-    now.describe(f"{host} pauses its {', '.join(names)}", symptom)
     pids = [pid for name, pid in now.hosts.pids(host).items() if name in names]
+    if names in (["agent"], ["manager"]):  # the supervisor may restart it before the alert
+        symptom = symptom._replace(
+            has_healed=lambda: now.hosts.pids(host)[names[0]] not in (None, *pids)
+        )
+    now.describe(f"{host} pauses its {', '.join(names)}", symptom)
     _send(pids, signal.SIGSTOP)
     yield
     _send(pids, signal.SIGCONT)

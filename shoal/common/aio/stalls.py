@@ -14,11 +14,15 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 
+from shoal.common.aio.pulse import beat
 from shoal.common.clock import monotonic
 
-TICK_SECONDS = 0.9
-"""Up to this much of a stall goes unnoticed. A manager wakes then anyway, for its leases."""
-_QUICK_TICK_SECONDS, _QUICK_FOR_SECONDS = 0.3, 60.0
+TICK_SECONDS = 0.873
+"""Up to this much of a stall goes unnoticed.
+
+It is no multiple of a CPU quota's period, usually 100 ms, so the ticks sample all its phases.
+"""
+_QUICK_TICKS, _QUICK_FOR_SECONDS = 3, 60.0
 """After a stall, the ticks are closer for a while."""
 _STALL_SECONDS = 0.1
 _WAIT_SECONDS = 0.025
@@ -62,14 +66,15 @@ class Stalls:
 
 
 class StallWatch:
-    """Measures how late the timers of the running event loop are.
+    """Measures how late the timers of the running event loop are. Each tick is a `beat`.
 
     Attributes:
         waited: the sum of the intervals between ticks at whose end the process had to wait for
             something other than its own work, such as a processor.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, period: float) -> None:
+        self._period = period
         self.stalls = Stalls(_STALL_SECONDS)
         self.waited = 0.0
         self._set_timer()
@@ -79,9 +84,10 @@ class StallWatch:
         self.stalls.expect(math.inf)
 
     def _set_timer(self) -> None:
+        beat()
         self._ticked_at, self._worked = monotonic(), time.thread_time()
         has_stalled = self.stalls.since(self._ticked_at - _QUICK_FOR_SECONDS) > 0
-        period = _QUICK_TICK_SECONDS if has_stalled else TICK_SECONDS
+        period = self._period / _QUICK_TICKS if has_stalled else self._period
         due = round(self._ticked_at / period + 1) * period
         self.stalls.expect(due)
         self._timer = asyncio.get_running_loop().call_at(due, self._tick)
@@ -97,9 +103,9 @@ _WATCH: ContextVar[StallWatch | None] = ContextVar("stall watch", default=None)
 
 
 @contextmanager
-def watching_stalls() -> Iterator[StallWatch]:
+def watching_stalls(period: float = TICK_SECONDS) -> Iterator[StallWatch]:
     """Measure the event loop's stalls, for this task and those that it starts."""
-    watch = StallWatch()
+    watch = StallWatch(period)
     token = _WATCH.set(watch)
     try:
         yield watch

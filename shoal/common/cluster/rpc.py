@@ -9,6 +9,7 @@ servers; agents and managers open channels.
 from __future__ import annotations  # gRPC's classes are generic in its type stubs only
 
 import inspect
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, Protocol, TypeVar
@@ -126,6 +127,15 @@ _CHANNEL_OPTIONS = (
 
 
 _MAX_FIELD_LENGTH = 500
+
+
+def disable_fork_handlers() -> None:
+    """Keep gRPC from ending its threads at each fork. Call it before any channel or server.
+
+    On a host without free pids they cannot start again, and every later call would hang. A
+    daemon forks only to execute a program, which does not need the handlers.
+    """
+    os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 
 def to_status(error: ClusterError) -> tuple[grpc.StatusCode, str, grpc.aio.Metadata]:

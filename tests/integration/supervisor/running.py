@@ -44,13 +44,14 @@ class RunningHost:
         agent: str = TRIVIAL,
         manager: str = TRIVIAL,
         shared: Sequence[str] = (TRIVIAL,),
+        prelude: str = "",
     ) -> None:
         self.config = config
         self.log = Path(config.run).with_name("host.log")
         command = [
             sys.executable,
             "-c",
-            _START,
+            prelude + _START,
             msgspec.json.encode(config).decode(),
             agent,
             manager,
@@ -133,14 +134,22 @@ def gone(pid: int, limit: float = 30) -> bool:
 
 
 @contextmanager
-def host(directory: Path, agent: str = TRIVIAL, /, **settings: Any) -> Iterator[RunningHost]:
+def host(
+    directory: Path,
+    agent: str = TRIVIAL,
+    /,
+    manager: str = TRIVIAL,
+    prelude: str = "",
+    **settings: Any,
+) -> Iterator[RunningHost]:
+    """Run a supervisor, whose process first executes the Python code `prelude`."""
     config = HostConfig(
         state=str(directory / "state"),
         run=str(directory / "run"),
         **{"address": "127.0.0.1", "hostname": "one", **settings},
     )
     directory.mkdir(exist_ok=True)
-    running = RunningHost(config, agent=agent)
+    running = RunningHost(config, agent=agent, manager=manager, prelude=prelude)
     try:
         yield running
     finally:

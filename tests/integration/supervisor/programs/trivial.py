@@ -16,10 +16,10 @@ from shoal.model.errors import ClusterError
 
 def main(config: HostConfig, control_fd: int) -> int:
     comm = Path("/proc/self/comm").read_text().strip().removeprefix("shoal-")
-    return asyncio.run(_serve(config, comm, SupervisorClient(control_fd)))
+    return asyncio.run(serve(config, comm, SupervisorClient(control_fd)))
 
 
-async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> int:
+async def serve(config: HostConfig, name: str, control: SupervisorClient) -> int:
     done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -38,3 +38,22 @@ async def test_starved_host_is_reported_within_a_minute_until_it_recovers(
             await asyncio.sleep(45)
             assert problems.all() == ()
             group.stop()
+
+
+@pytest.mark.looptime
+@pytest.mark.parametrize("phase", [0.0, 0.01, 0.05, 0.098])
+async def test_cpu_quota_is_reported_whenever_its_periods_begin(
+    tmp_path: Path, phase: float
+) -> None:
+    """The process may run for 5 ms of every 100."""
+    problems = HostProblems(tmp_path)
+    await asyncio.sleep(0.1 - monotonic() % 0.1 + phase)
+    began = monotonic()
+    with watching_stalls():
+        async with stoppable_group() as group:
+            group.start(report_starvation(problems, waited_seconds), name="starvation")
+            for period in range(1, 600):
+                await asyncio.sleep(0.005)
+                stall(began + period * 0.1 - monotonic())
+            assert [problem.id for problem in problems.all()] == ["cpu/starved"]
+            group.stop()
