@@ -14,7 +14,7 @@ from agent.disk.disk_watch import DiskWatch
 from agent.engine.container_shares import watch_container_shares
 from agent.engine.unwatched_containers import report_unwatched
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
-from agent.image_cleanup.old_deploy_images import OldDeployImages
+from agent.image_cleanup.old_app_images import OldAppImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
 from agent.image_cleanup.unused_project_files import UnusedProjectFiles
 from agent.images.repair import ImageRepair
@@ -80,11 +80,12 @@ def _image_cleanup(parts: AgentParts) -> list[Loop]:
         removal,
         parts.builds.cache_mounts,
         parts.clock,
-        config.host.reclaim_images_at,
+        config.host.reclaim_images_at or 0,
         partial(disk_usage_percent, config.images),
     )
+    old = OldAppImages(images, removal, deletes_pulled=config.host.reclaim_images_at != 0)
     checks = {
-        "old deploy images": OldDeployImages(images, removal).check,
+        "old app images": old.check,
         "uploaded project files": UnusedProjectFiles(images, removal, parts.clock).check,
     }
     return [

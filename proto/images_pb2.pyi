@@ -293,7 +293,7 @@ class FindNeededRequest(_message.Message):
     DIGESTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Digests of manifests and indexes, and image ids."""
+        """Digests of manifests and indexes, image ids, and full references with a tag."""
 
     def __init__(
         self,
@@ -315,8 +315,11 @@ class FindNeededResponse(_message.Message):
     DIGESTS_FIELD_NUMBER: _builtins.int
     SEEDED_FIELD_NUMBER: _builtins.int
     KNOWS_SEEDS_FIELD_NUMBER: _builtins.int
+    KNOWS_TAGS_FIELD_NUMBER: _builtins.int
     knows_seeds: _builtins.bool
     """False from version 0.2.0, which overlooks the images that volumes are seeded from."""
+    knows_tags: _builtins.bool
+    """False before version 0.6.0, which overlooks the images that a spec names only by a tag."""
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -329,10 +332,11 @@ class FindNeededResponse(_message.Message):
         digests: _abc.Iterable[_builtins.str] | None = ...,
         seeded: _abc.Iterable[_builtins.str] | None = ...,
         knows_seeds: _builtins.bool = ...,
+        knows_tags: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "seeded", b"seeded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "knows_tags", b"knows_tags", "seeded", b"seeded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -86,7 +86,9 @@ class TemporaryService:
     ) -> None:
         self._engine = engine
         self._store = store
-        self._images = TaskImages(images, lambda: decode_auth(loader.task.registry_auth))
+        self._images = TaskImages(
+            images, loader.task, lambda: decode_auth(loader.task.registry_auth)
+        )
         self._loader = replace(loader, task=with_own_sockets(loader.task, engine.run_directory))
         self._report = report
         self._id = new_hex_id()[:12]

@@ -148,16 +148,19 @@ class NodeImages:
         auth: RegistryAuth | None = None,
         platform: str | None = None,
         progress: Callable[[Progress], None] = lambda _: None,
+        *,
+        for_app: bool = False,
     ) -> Image:
         """Pull an image. It is known by `name` afterwards, as after `docker pull`.
 
         An image that no registry has is not tagged here, since the node that built it owns its
-        names. It is found by its digest.
+        names. It is found by its digest. A new image `for_app` is deleted once it is unneeded.
 
         Raises:
             NotFound: neither a node nor a registry has it, or the registry is unreachable.
             PermissionDenied: the trust policy does not accept it.
         """
+        owner = self.cluster_id() if for_app else None
         with self._shared_pulls.joined(name, auth, progress) as shared:
             # Held for the whole pull: the host's other tasks with this image wait for it.
             async with shared.lock:
@@ -171,9 +174,9 @@ class NodeImages:
                 try:
                     for _ in range(LOOKUPS - 1):
                         with suppress(_IncompleteLookup):
-                            return await self._pull(name, auth, platform, shared.report)
+                            return await self._pull(name, auth, platform, shared.report, owner)
                         await asyncio.sleep(LOOKUP_PAUSE_SECONDS)
-                    return await self._pull(name, auth, platform, shared.report)
+                    return await self._pull(name, auth, platform, shared.report, owner)
                 except ClusterError as error:
                     shared.error = error
                     raise
@@ -184,6 +187,7 @@ class NodeImages:
         auth: RegistryAuth | None,
         platform: str | None,
         progress: Callable[[Progress], None],
+        owner: str | None = None,
     ) -> Image:
         if is_uploaded(name):
             return await self._pull_from_nodes(name, progress)
@@ -192,7 +196,7 @@ class NodeImages:
             try:
                 peers = Peers(find_layers=self._find_layers)
                 return await self._images.pull(
-                    name, auth, platform, progress, peers, verify=False
+                    name, auth, platform, progress, peers, verify=False, owner=owner
                 )
             except PermissionDenied:
                 raise
@@ -202,7 +206,7 @@ class NodeImages:
         reference = parse_reference(name).tagged()
         pinned = replace(reference, digest=holders.digest).full
         image = await self._images.pull(
-            pinned, auth, platform, progress, holders.peers, verify=False
+            pinned, auth, platform, progress, holders.peers, verify=False, owner=owner
         )
         if reference.digest is None:
             await self._images.tag(image.id, reference.full, Origin.PEER)
@@ -226,7 +230,9 @@ class NodeImages:
         if not holders.peers.endpoints:
             raise Unavailable(holders.hint.removeprefix("; "))
         peers = replace(holders.peers, made_here=True)
-        return await self._images.pull(name, None, None, progress, peers, verify=False)
+        return await self._images.pull(
+            name, None, None, progress, peers, verify=False, owner=None
+        )
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
         """Describe an image that other nodes have; None if a registry must be queried."""
@@ -256,6 +262,14 @@ class NodeImages:
         """Return the digests among these that the cluster still needs."""
         request = images_pb2.FindNeededRequest(digests=digests)
         return set((await self._ask(lambda stub: stub.FindNeeded, request)).digests)
+
+    async def needed_pulls(self, names: Collection[str]) -> set[str]:
+        request = images_pb2.FindNeededRequest(digests=names)
+        reply = await self._ask(lambda stub: stub.FindNeeded, request)
+        return set(reply.digests if reply.knows_tags else names)
+
+    def cluster_id(self) -> str:
+        return self._current.get().cluster_id
 
     async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
         request = images_pb2.FindNeededRequest(digests=digests)

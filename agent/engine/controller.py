@@ -115,7 +115,7 @@ class EngineController:
         self._assignments = assignments
         self._slow_starts = slow_starts
         self._engine = engine
-        self._task_images = TaskImages(images, lambda: credentials.of(task.id))
+        self._task_images = TaskImages(images, task, lambda: credentials.of(task.id))
         self._seeds = TaskSeeds(engine, self._task_images, task)
         self._secrets_and_configs = secrets_and_configs
         self._task = task

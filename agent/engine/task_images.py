@@ -12,10 +12,12 @@ from agent.images.suspects import Suspect
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
+from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why
 
 
@@ -28,6 +30,8 @@ class ImagePuller(TrustPolicy, Protocol):
         auth: RegistryAuth | None = None,
         platform: str | None = None,
         progress: Callable[[Progress], None] = ...,
+        *,
+        for_app: bool = False,
     ) -> Image: ...
 
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
@@ -42,7 +46,10 @@ class ImagePuller(TrustPolicy, Protocol):
 class TaskImages:
     """The images of one task. `auth` returns the credentials for its main image."""
 
-    def __init__(self, images: ImagePuller, auth: Callable[[], RegistryAuth | None]) -> None:
+    def __init__(
+        self, images: ImagePuller, task: AssignedTask, auth: Callable[[], RegistryAuth | None]
+    ) -> None:
+        self._is_of_app = APP_LABEL in task.labels
         self._images = images
         self._auth = auth
         self.progress = PullProgress()
@@ -118,7 +125,9 @@ class TaskImages:
         else:
             return
         try:
-            await self._images.pull(name, auth(), progress=self.progress.add)
+            await self._images.pull(
+                name, auth(), progress=self.progress.add, for_app=self._is_of_app
+            )
         except PermissionDenied as error:
             raise RuntimeFailure(str(error)) from error
         except ClusterError as error:

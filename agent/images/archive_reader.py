@@ -21,7 +21,7 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images import zstd
-from agent.images.image import Origin
+from agent.images.image import USER, Origin
 from agent.images.manifest import Descriptor, Index, Manifest, blob_path
 from agent.images.platforms import Platform, fits
 from agent.images.written_files import LayerFiles
@@ -52,6 +52,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
         parent: id of the parent image, if known.
         is_step: it was created by a build step.
         is_cache: it is an intermediate build image, not a build's final result.
+        owner: see `agent.images.catalog.owner_after`.
     """
 
     manifest_digest: str
@@ -65,6 +66,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     origin: Origin = Origin.LOCAL
+    owner: str | None = USER
     parent: str = ""
     is_step: bool = False
     is_cache: bool = False

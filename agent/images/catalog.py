@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
-from agent.images.image import Origin
+from agent.images.image import USER, Origin
 from agent.images.manifest import check_sha256
 from shoal.model.errors import Internal, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
@@ -42,6 +42,9 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
             no container uses it.
         is_recovered: it was found in the blobs after its record was lost, and has not been
             named or added since. Automatic cleanup keeps it.
+        owner: the ID of the cluster that pulled it for an app, and deletes it when nothing
+            needs it. It is `USER` once a user has pulled, loaded, built, tagged or pushed it,
+            and after a version before 0.6 has written the catalog.
     """
 
     id: str
@@ -61,6 +64,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     by_app: str = ""
     doomed: bool = False
     is_recovered: bool = False
+    owner: str = USER
 
     @property
     def manifests(self) -> tuple[str, ...]:
@@ -235,6 +239,16 @@ def with_origin(
     return msgspec.structs.replace(
         record, tags=every_tag, origins=origins, guessed_tags=guessed, is_recovered=False
     )
+
+
+def owner_after(former: ImageRecord | None, owner: str | None) -> str:
+    """Return an image's owner after `owner` has added or named it; None claims nothing.
+
+    A user can take an image from the cluster, but the cluster owns only what was not here.
+    """
+    if former is None:
+        return owner or USER
+    return USER if owner == USER else former.owner
 
 
 def with_inferred_origins(record: ImageRecord) -> ImageRecord:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 
 from agent.images.archive_reader import IncomingImage
-from agent.images.catalog import Catalog, ImageRecord, familiar, with_origin
+from agent.images.catalog import Catalog, ImageRecord, familiar, owner_after, with_origin
 from agent.images.image import HistoryRow, Image, ImageConfig, ImageDocument, Origin, next_step
 
 
@@ -83,6 +83,8 @@ def with_names(image: Image, record: ImageRecord) -> Image:
             for digest in record.manifests
             if record.origins.get(digest) is not Origin.REGISTRY
         ),
+        indexes=record.indexes,
+        owner=record.owner,
         origins=record.origins,
         tagged_at=record.tagged_at,
         built_at=record.built_at,
@@ -141,6 +143,7 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
         stages=base.stages,
         by_deployer=base.by_deployer and not base.is_recovered,
         by_app=base.by_app,
+        owner=owner_after(former, incoming.owner),
         built_at=now if incoming.is_step else base.built_at,
         is_cache=incoming.is_cache and (former is None or former.is_cache),
         tagged_at=now if set(incoming.tags) - set(base.tags) else base.tagged_at,

@@ -19,6 +19,8 @@ PART_OF_STEP = "part"
 
 It matches no step, so versions before 0.4 cannot take the first layer for the whole step.
 """
+USER = ""
+"""The `owner` of an image that stays until a user removes it."""
 
 
 class Healthcheck(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -113,6 +115,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         is_origin_guessed: it has a tag from a version that recorded no origins.
         repo_digests: familiar names with the digest that was pulled, sorted.
         unpublished_manifests: its manifests whose origin is not a registry.
+        indexes, owner: as in `ImageRecord`.
         origins: how this host got each tag and manifest.
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
@@ -134,6 +137,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     repo_digests: tuple[str, ...] = ()
     manifest_digest: str
     unpublished_manifests: tuple[str, ...] = ()
+    indexes: tuple[str, ...] = ()
+    owner: str = USER
     origins: Mapping[str, Origin] = {}
     config: ImageConfig
     architecture: str

@@ -39,6 +39,7 @@ from agent.images.catalog import (
     ImageRecord,
     familiar,
     new_tag,
+    owner_after,
     with_origin,
     without_names,
 )
@@ -50,7 +51,7 @@ from agent.images.from_records import (
     merge_record,
     with_registry_names,
 )
-from agent.images.image import HistoryRow, Image, Origin
+from agent.images.image import USER, HistoryRow, Image, Origin
 from agent.images.in_use import ImagesInUse
 from agent.images.layers import OnLayer
 from agent.images.name_guard import NameGuard
@@ -238,7 +239,8 @@ class LocalImages:
         async with self._lock:
             record, _ = self._catalog.find(source)
             record = with_origin(record, origin, (reference.full,), (record.manifest,))
-            record = msgspec.structs.replace(record, tagged_at=self._now())
+            owner = owner_after(record, None if origin is Origin.PEER else USER)
+            record = msgspec.structs.replace(record, tagged_at=self._now(), owner=owner)
             await self._write_catalog(self._catalog.with_record(record))
 
     async def keep_stages(self, image_id: str, stages: Iterable[str]) -> None:
@@ -430,6 +432,7 @@ class LocalImages:
         digests: Sequence[str],
         *,
         moves_tags: bool = True,
+        owner: str | None = USER,
     ) -> Image | None:
         """Add an image's registry tags and digests; None if it no longer exists."""
         async with self._lock:
@@ -438,6 +441,7 @@ class LocalImages:
                 return None
             tags = [tag for tag in tags if moves_tags or tag in current.tags]
             updated = with_registry_names(current, tags, digests, self._now())
+            updated = msgspec.structs.replace(updated, owner=owner_after(current, owner))
             if updated != current:
                 await self._write_catalog(self._catalog.with_record(updated))
             return self._images[image_id]

@@ -36,6 +36,12 @@ class ClusterImages(Protocol):
         """
         ...
 
+    async def needed_pulls(self, names: Collection[str]) -> set[str]:
+        """Like `needed_digests`, but also for full references with a tag."""
+        ...
+
+    def cluster_id(self) -> str: ...
+
     async def named_uploads(self, digests: Collection[str]) -> Mapping[str, bool]:
         """Map the uploads that services reference to whether they are still needed."""
         ...
@@ -68,7 +74,7 @@ class ClusterImages(Protocol):
         """Return the signers whose tickets this host accepts."""
         ...
 
-    async def pull(self, name: str) -> Image:
+    async def pull(self, name: str, *, for_app: bool = False) -> Image:
         """Get an image from another host or from its registry."""
         ...
 
@@ -123,9 +129,9 @@ class OtherHosts:
         cluster = self.find_cluster()
         return await cluster.built_steps() if cluster is not None else ()
 
-    async def copy(self, name: str) -> Image:
+    async def copy(self, name: str, *, for_app: bool = False) -> Image:
         """Fetch an image that the managers want replicated to this host."""
-        return await self._required_cluster().pull(name)
+        return await self._required_cluster().pull(name, for_app=for_app)
 
     def endpoint(self, address: str) -> Endpoint:
         """Return the endpoint of the host at `HOST:PORT`."""

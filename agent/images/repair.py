@@ -101,7 +101,7 @@ class ImageRepair:
                 if (cluster := self._store.other_hosts.find_cluster()) is not None:
                     await cluster.restore(name, auth, is_published=is_published)
                 elif is_published:
-                    await self._store.pull(name, auth, verify=False)
+                    await self._store.pull(name, auth, verify=False, owner=None)
             except (ClusterError, OSError) as error:
                 _log.info("damaged image not fetched", image=name, reason=str(error))
         return not self._store.lost_blobs(image.id)

@@ -25,7 +25,7 @@ from agent.images.from_records import (
     load_results,
     with_parents,
 )
-from agent.images.image import Image, ImageConfig, Progress
+from agent.images.image import USER, Image, ImageConfig, Progress
 from agent.images.local_images import LocalImages
 from agent.images.other_hosts import ClusterImages, OtherHosts
 from agent.images.platforms import Platform
@@ -135,10 +135,12 @@ class ImageStore(LocalImages):
         peers: Peers = NO_PEERS,
         *,
         verify: bool = True,
+        owner: str | None = USER,
     ) -> Image:
         """Pull an image for a platform, from `peers` if they have it, and return it.
 
         `verify`: check the parts that the store has. Known damage is always repaired.
+        `owner`: see `agent.images.catalog.owner_after`.
         """
         reference = parse_reference(name).tagged()
         wanted = self.platform(platform)
@@ -148,7 +150,7 @@ class ImageStore(LocalImages):
             names = (*target.tags, *target.digests)[:1]
             previous = [self._catalog.find_by_name(name) for name in names]
             image = await self.add_names(
-                target.manifest.config.digest, target.tags, target.digests
+                target.manifest.config.digest, target.tags, target.digests, owner=owner
             )
             blobs = [layer.digest for layer in target.manifest.layers]
             if image is not None and verify:
@@ -156,12 +158,14 @@ class ImageStore(LocalImages):
             is_other = peers.made_here and not self.has_blob(target.named_digest)
             if image is None or (is_other and not self.lost_blobs(image.id)):
                 stored = set(filter(self.has_blob, blobs))
-                image = await self._fetch(registry_pull, target, stored if verify else blobs)
+                image = await self._fetch(
+                    registry_pull, target, stored if verify else blobs, owner
+                )
                 if verify and stored:
                     await self.verify_changed(image, stored)
             if is_damaged := bool(self.lost_blobs(image.id)):
                 await self._content.check_blobs(blobs)
-                image = await self._fetch(registry_pull, target, trusted=())
+                image = await self._fetch(registry_pull, target, (), owner)
             await registry_pull.finish(target)
         is_same = [record.id for record in previous if record is not None] == [image.id]
         is_same = is_same and not is_damaged
@@ -193,7 +197,9 @@ class ImageStore(LocalImages):
             await self.verify_changed(image)
             self.suspects.pulled_again(Suspect(image_id=image.id, name=name, auth=auth))
 
-    async def _fetch(self, pull: Pull, target: PullTarget, trusted: Collection[str]) -> Image:
+    async def _fetch(
+        self, pull: Pull, target: PullTarget, trusted: Collection[str], owner: str | None
+    ) -> Image:
         async with self.temporary_directory() as work:
-            incoming = await pull.fetch(target, work)
+            incoming = msgspec.structs.replace(await pull.fetch(target, work), owner=owner)
             return await self.add(incoming, pull.report_unpacked, trusted=trusted)

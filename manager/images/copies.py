@@ -48,7 +48,9 @@ class ImageCopies:
     async def reconcile(self) -> float | None:
         if (keepers := [node.id for node in self._hosts.keepers()]) != self._keepers:
             self._keepers, self._next_check = keepers, {}
-        for digest, name in (await self._named_images()).items():
+        named = await self._named_images()
+        self._next_check = {key: at for key, at in self._next_check.items() if key in named}
+        for digest, name in named.items():
             if self._next_check.get(digest, 0.0) <= monotonic():
                 pause = _CHECK_SECONDS if await self.keep(name) else _RETRY_SECONDS
                 self._next_check[digest] = monotonic() + pause
@@ -71,16 +73,17 @@ class ImageCopies:
         """Copy what the leader has built or uploaded, so that a new one can roll it out."""
         names = {name for spec in specs for name in image_names(spec) if "@" in name}
         if len(self._hosts.managers()) > 1:
-            await run_all(self._replicate(name) for name in names)
+            await run_all(self._replicate(name, for_app=True) for name in names)
 
-    async def _replicate(self, name: str) -> bool:
+    async def _replicate(self, name: str, *, for_app: bool = False) -> bool:
         reference = parse_reference(name)
         asked = [*self._hosts.managers(), *self._hosts.workers_with(reference.digest or "")]
         copies = await self._hosts.ask(asked, reference)
         if not copies or not all(copy.made_here for copy in copies):
             return True
         targets = self._missing_on(copies)
-        done = [await copy_image(self._agents, node, name) for node in targets]
+        for_app = for_app or (bool(targets) and self._hosts.is_for_app(name))
+        done = [await copy_image(self._agents, node, name, for_app=for_app) for node in targets]
         return all(done)
 
     def _missing_on(self, copies: Sequence[Copy]) -> list[Node]:
@@ -91,9 +94,11 @@ class ImageCopies:
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
 
 
-async def copy_image(agents: AgentConnector, node: Node, name: str) -> bool:
+async def copy_image(agents: AgentConnector, node: Node, name: str, *, for_app: bool) -> bool:
     """Have a node fetch an image from the others; return whether it has."""
-    target = build_target(IMAGE_COPY.path(), query={"image": name})
+    target = build_target(
+        IMAGE_COPY.path(), query={"image": name, "for_app": str(int(for_app))}
+    )
     try:
         async with awake_timeout(_COPY_SECONDS):
             status, _ = await ask("POST", agents, node.id, target)

@@ -33,14 +33,16 @@ from shoal.model.api.shoal_routes import (
     IMAGE_LAYERS,
     VOLUME_SEED_STATE,
 )
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.project_binds import SeedState, is_data_image
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.built_steps import BuiltStep
 from shoal.model.capabilities import Capability
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.addresses import host_and_port
-from shoal.model.formats.image_reference import Reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
+from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import Node, Service, Task
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
@@ -205,9 +207,13 @@ class ImageHosts:
         return list(dict.fromkeys(names))
 
     async def needed(self, digests: Iterable[str]) -> list[str]:
-        """Return the `digests` that a service or a stored app version uses."""
-        names = {name for spec in await self._all_specs() for name in image_names(spec)}
-        named = {name.partition("@")[2] for name in names}
+        """Return the digests and full tags that a service, app version or backup needs."""
+        specs = await self._all_specs()
+        journals = self._view.all_keyed(SpecJournal)
+        specs += [entry.spec for each in journals for entry in each.entries if entry.spec]
+        names = {name for spec in specs for name in image_names(spec)}
+        named = {name.partition("@")[2] or _full_tag(name) for name in names}
+        named.update(*(backup.unsaved for backup in self._view.all_keyed(ImageBackup)))
         id_prefixes = tuple(
             f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
         )
@@ -250,6 +256,11 @@ class ImageHosts:
     def digests_of_apps(self) -> dict[str, str]:
         """Return the images of all stored app versions: digest to name."""
         return _digests(self._specs_of_apps())
+
+    def is_for_app(self, name: str) -> bool:
+        """Whether a service of an app names the image, or did in a stored version."""
+        specs = (*self._specs_of_apps(), *(service.spec for service in self._view.services()))
+        return any(app_of(spec.labels) and name in image_names(spec) for spec in specs)
 
     def _specs_of_apps(self) -> list[ServiceSpec]:
         versions = self._view.all_keyed(AppVersion)
@@ -399,6 +410,13 @@ class ImageHosts:
 
 def _is_worker(node: Node) -> bool:
     return node.spec.role != NodeRole.MANAGER.value
+
+
+def _full_tag(name: str) -> str:
+    try:
+        return parse_reference(name).tagged().full
+    except InvalidArgument:  # such as an image ID
+        return name
 
 
 def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:

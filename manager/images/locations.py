@@ -206,7 +206,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         await self._catch_up()  # the caller deletes the rest, so memory must not be stale
         needed = await self._hosts.needed(request.digests)
         return images_pb2.FindNeededResponse(
-            digests=needed, seeded=await self._hosts.seeded(needed), knows_seeds=True
+            digests=needed,
+            seeded=await self._hosts.seeded(needed),
+            knows_seeds=True,
+            knows_tags=True,
         )
 
     @override

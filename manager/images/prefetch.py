@@ -85,7 +85,7 @@ class ImagePrefetch:
 
     async def _copy_in_turn(self, queue: Iterator[Node], name: str) -> None:
         for node in queue:
-            await copy_image(self._agents, node, name)
+            await copy_image(self._agents, node, name, for_app=self._hosts.is_for_app(name))
 
     def _later_nodes(self, service: Service, name: str) -> list[Node]:
         """Return the nodes of the slots that have no new task yet, and need the image."""

@@ -113,7 +113,7 @@ class ImageSharingHandlers:
         """Copy an image from another node, so that two nodes have it."""
         name = call.text("image")
         required_digest(name)
-        await self._images.other_hosts.copy(name)
+        await self._images.other_hosts.copy(name, for_app=call.flag("for_app"))
         return call.empty(204)
 
     @handles(docker_routes.MANIFEST_GET, docker_routes.MANIFEST_HEAD)

@@ -8,6 +8,7 @@ from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history import History
 from manager.apps.records.journal_outcomes import with_outcomes
 from manager.apps.records.overrides import with_overrides, with_overtaken
+from manager.apps.records.version_backups import kept_backups
 from manager.apps.records.versions import running_rollout, stored_versions
 from manager.store.codec import encode_object
 from manager.store.keyed_changes import insert, put
@@ -66,11 +67,13 @@ def history_changes(view: View, history: History) -> tuple[Change, ...]:
 
 
 def _trimmed(view: View, history: History) -> History:
-    """Also keep the versions with the specs that `docker service rollback` would restore."""
+    """Also keep the versions that `docker service rollback` or `--with-data` would restore."""
     rollout = running_rollout(view, history.app)
     goes_on = history.versions[-1].source == ENGINE_API
     holders = (history.holder(one.previous_spec) for one in view.services_of_app(history.app))
-    needed = (version.number for version in holders if version is not None)
+    needed = [version.number for version in holders if version is not None]
+    backups = kept_backups(view, history.app, history.versions[-1].created_at)
+    needed += [backup.of for backup in backups]
     return history.trimmed(chain(needed, [rollout.app_version] if rollout and goes_on else []))
 
 

@@ -81,9 +81,10 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             `engine.labels.disk==ssd`.
         generic_resources: Named or counted resources that services can reserve. Example:
             `["gpu=UUID1", "ssd=3"]`.
-        reclaim_images_at: Disk usage (%) that triggers image cleanup; 0 means never. Shoal
-            deletes build cache mounts unused for two days, and unused images that a registry
-            still has.
+        reclaim_images_at: Disk usage (%) at which Shoal deletes build cache mounts unused for
+            two days, and all unused images that a registry still has. With `0`, it also keeps
+            the [old images that it pulled for apps](docs/reference/retention.md#images).
+            Default: no threshold.
         log_max_size: The [log size limit](docs/reference/monitoring.md#limit-the-log-size) of
             new containers without `max-size`; `"0"` means none. Default: `"100m"`.
         insecure_registries: Registries or subnets that may use plain HTTP or an untrusted
@@ -133,7 +134,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     etcd: str = "etcd"
     labels: tuple[str, ...] = ()
     generic_resources: tuple[str, ...] = ()
-    reclaim_images_at: int = 0
+    reclaim_images_at: int | None = None
     log_max_size: str = ""
     insecure_registries: tuple[str, ...] = ()
     registry_mirrors: tuple[str, ...] = ()
@@ -291,7 +292,7 @@ def _validate(config: HostConfig) -> HostConfig:
             f"mtu {config.mtu} must be from 68 to 65535, or 0 for automatic", field="mtu"
         )
     label_map(config.labels)
-    if not 0 <= config.reclaim_images_at < 100:
+    if not 0 <= (config.reclaim_images_at or 0) < 100:
         raise InvalidArgument(
             f"reclaim_images_at {config.reclaim_images_at} must be a percentage from 1 to 99,"
             " or 0 for never",

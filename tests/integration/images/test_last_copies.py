@@ -40,6 +40,12 @@ class Cluster:
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
         return set(digests)
 
+    async def needed_pulls(self, names: Collection[str]) -> set[str]:
+        return await self.needed_digests(names)
+
+    def cluster_id(self) -> str:
+        return "cluster"
+
     async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
         return dict.fromkeys(digests, True)
 
@@ -61,7 +67,7 @@ class Cluster:
     def signers(self) -> Signers:
         raise NotImplementedError
 
-    async def pull(self, name: str) -> Image:
+    async def pull(self, name: str, *, for_app: bool = False) -> Image:
         raise NotFound(name)
 
 

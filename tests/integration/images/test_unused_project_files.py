@@ -12,7 +12,7 @@ from agent.images.new_image import ImageMaker
 from agent.images.project_files import store_files
 from shoal.model.errors import Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
-from tests.integration.images.test_old_deploy_images import Managers
+from tests.integration.images.test_old_app_images import Managers
 from tests.integration.images.test_project_files import ARCHIVE, NAME
 from tests.unit.agent.images.crafting import pieces
 

@@ -21,7 +21,7 @@ class Images:
         self.pulls = 0
         self.is_there = False
 
-    async def pull(self, *_: object, verify: bool = True) -> str:
+    async def pull(self, *_: object, **__: object) -> str:
         self.pulls += 1
         await asyncio.sleep(0)
         if not self.is_there:

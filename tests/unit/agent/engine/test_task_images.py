@@ -23,6 +23,7 @@ from shoal.model.container import ContainerCreate, HostConfig, Mount
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ids import ServiceID, TaskID
+from shoal.model.stack_labels import APP_LABEL
 
 TASK = AssignedTask(id=TaskID("t"), service_id=ServiceID("s"), service_name="web", name="web.1")
 FILES = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"
@@ -37,6 +38,7 @@ class Images:
         self.pull_error: ClusterError | None = None
         self.checked: list[str] = []
         self.pulled: list[str] = []
+        self.for_app: dict[str, bool] = {}
         self.logins: dict[str, RegistryAuth | None] = {}
 
     async def check(self, text: str) -> None:
@@ -57,7 +59,10 @@ class Images:
         auth: RegistryAuth | None = None,
         platform: str | None = None,
         progress: Callable[[Progress], None] = lambda _: None,
+        *,
+        for_app: bool = False,
     ) -> Image:
+        self.for_app[name] = for_app
         self.pulled.append(name)
         self.logins[name] = auth
         if self.pull_error is not None:
@@ -162,5 +167,13 @@ async def test_login_goes_only_to_the_registry_of_the_tasks_image(
     images, login = Images(), RegistryAuth(username="me", password="secret")
     host = HostConfig(mounts=(Mount(type="image", source=mounted, target="/m"),))
     request = ContainerCreate(image="r.example/x", host_config=host)
-    await TaskImages(images, lambda: login).fetch(request)
+    await TaskImages(images, TASK, lambda: login).fetch(request)
     assert images.logins == {"r.example/x": login, mounted: login if is_sent else None}
+
+
+@pytest.mark.parametrize("labels", [{}, {APP_LABEL: "shop"}])
+async def test_only_task_of_app_pulls_images_that_are_deleted_later(labels) -> None:
+    images, host = Images(), HostConfig(mounts=(Mount(type="image", source="y", target="/m"),))
+    task_images = TaskImages(images, replace(TASK, labels=labels), lambda: None)
+    await task_images.fetch(ContainerCreate(image="x", host_config=host))
+    assert images.for_app == {"x": bool(labels), "y": bool(labels)}

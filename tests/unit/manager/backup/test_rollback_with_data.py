@@ -456,3 +456,14 @@ async def test_rollback_ends_held_canary_that_has_migrated(shop):
         assert (shop.state, shop.starts) == (OLD, {("1", "rows")})
         assert canaries.names() == {"db", "files", "web", "api"}
         canaries.resign()
+
+
+@pytest.mark.release
+@with_shop
+async def test_version_and_its_images_are_kept_as_long_as_its_backup(shop):
+    await shop.update()
+    for number in range(3, 14):
+        await shop.update(f"web:{number}", BackupRule.NONE)
+    assert list(shop.cluster.versions()) == [1, *range(4, 14)]
+    assert (await shop.roll_back(version=1)).succeeded
+    assert shop.state == OLD

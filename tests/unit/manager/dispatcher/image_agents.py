@@ -20,6 +20,7 @@ class Agents:
     Attributes:
         images: for each node, the images it has: digest to whether no registry has it.
         asked: the nodes that were queried for an image, in order.
+        for_app: whether a node's last copy was made for an app.
         seeds: the states of volumes, by node and name.
         clock: added to the description of an image by an agent that accepts tickets.
     """
@@ -27,6 +28,7 @@ class Agents:
     def __init__(self, directory: Path, images: dict[str, dict[str, bool]]) -> None:
         self._directory = directory
         self.images = images
+        self.for_app: dict[str, bool] = {}
         self.asked: list[str] = []
         self.seeds: dict[tuple[str, str], SeedState] = {}
         self.clock: dict[str, str] = {}
@@ -63,6 +65,7 @@ class Agents:
         digest = query["image"][0].partition("@")[2]
         if method == "POST":
             self.images[node][digest] = True
+            self.for_app[node] = query["for_app"] == ["1"]
             return b"HTTP/1.1 204 No Content\r\n\r\n"
         self.asked.append(node)
         if digest not in self.images[node]:

@@ -11,6 +11,7 @@ from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.objects import ContainerStatus, StoredObject, TaskStatus
+from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeRole, NodeState, TaskState
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with
@@ -98,3 +99,12 @@ async def test_lost_image_error_names_nodes_that_had_it(tmp_path: Path) -> None:
         assert "host-m1 and host-w1 had it" in hosts.why_missing(parse_reference(NAME))
         unknown = parse_reference("other:1")
         assert "host-m1 may have it" in hosts.why_missing(unknown)
+
+
+@pytest.mark.parametrize("labels", [{}, {APP_LABEL: "shop"}])
+async def test_node_is_told_whether_its_copy_is_for_an_app(tmp_path: Path, labels) -> None:
+    nodes = [replace(make_node(n, role=MANAGER), shares_images=True) for n in ("m1", "m2")]
+    view = memory(*nodes, make_service(spec=replace(make_spec(image=NAME), labels=labels)))
+    async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}}).serving() as agents:
+        await ImageCopies(view, ImageHosts(view, agents, 7946), agents).keep(NAME)
+    assert agents.for_app == {"m2": bool(labels)}

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
+from shoal.model.apps.journal import SpecEntry, SpecJournal, Writer
+from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import NodeDescription
 from shoal.model.states import NodeState
 from tests.builders import make_node, make_service, make_spec
@@ -44,3 +46,17 @@ async def test_needed_images_include_previous_specs_and_image_ids(tmp_path: Path
     assert await hosts.needed([current, previous, by_id, unused]) == [current, previous]
     view.put(replace(web, spec=make_spec(image="c" * 12)))
     assert await hosts.needed([current, previous, by_id, unused]) == [by_id]
+
+
+async def test_needed_images_include_tags_journals_and_unsaved_backups(tmp_path: Path) -> None:
+    pinned, earlier, unsaved = (f"sha256:{digit * 64}" for digit in "abc")
+    web = make_service(spec=make_spec(image="web"))
+    spec = make_spec(image=f"web@{earlier}")
+    entry = SpecEntry(by=next(iter(Writer)), digest="", after=1, app_version=1, spec=spec)
+    view = Memory()
+    view.put(replace(web, previous_spec=make_spec(image=f"web:1@{pinned}")))
+    view.put(SpecJournal(id=SpecJournal.id_for("shop/web"), spec_version=1, entries=(entry,)))
+    view.put(ImageBackup(id=ImageBackup.id_for("scheduled"), unsaved=(unsaved,)))
+    needed = ["docker.io/library/web:latest", pinned, earlier, unsaved]
+    hosts = ImageHosts(view, Agents(tmp_path, {}), 7946)
+    assert await hosts.needed([*needed, "docker.io/library/web:1"]) == needed

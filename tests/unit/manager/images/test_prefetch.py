@@ -98,7 +98,7 @@ async def test_two_nodes_copy_at_a_time_in_slot_order_despite_failures(
 ) -> None:
     steps = []
 
-    async def fail(_agents, node, _name) -> bool:
+    async def fail(_agents, node, _name, **_) -> bool:
         steps.append(node.id)
         await asyncio.sleep(0)
         steps.append("end")

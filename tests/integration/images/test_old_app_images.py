@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
-from agent.image_cleanup.old_deploy_images import OldDeployImages
+from agent.image_cleanup.old_app_images import OldAppImages
 from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
@@ -40,7 +40,7 @@ class Deployed(Host):
         super().__init__(root)
         self.managers = Managers(self)
         self.store.other_hosts.find_cluster = lambda: self.managers
-        self.old = OldDeployImages(self.store, self.removal)
+        self.old = OldAppImages(self.store, self.removal, deletes_pulled=True)
 
     async def image(self, content: str, *steps: str) -> str:
         layer = tar(entry("file", content.encode()))
