@@ -80,7 +80,7 @@ def _await_hit(look: Callable[[], object]) -> None:
 
 
 @contextmanager
-def _traced(pid: int, calls: str, mark: str, *flags: str) -> Iterator[Callable[[], list[str]]]:
+def traced(pid: int, calls: str, mark: str, *flags: str) -> Iterator[Callable[[], list[str]]]:
     """Attach strace to a daemon's threads; yield a reader of the failed calls with `mark`."""
     threads = ",".join(os.listdir(f"/proc/{pid}/task"))
     with tempfile.NamedTemporaryFile() as file:
@@ -108,14 +108,14 @@ def failed_call(target: Target) -> str:
         _AGENT_CALLS if name == "agent" else _SOCKET_CALLS
     )
     inject = f"--inject={calls}:error={error}:when={target.chance.randint(1, last)}"
-    with _traced(pid, calls, _INJECTED, inject) as hits:
+    with traced(pid, calls, _INJECTED, inject) as hits:
         _await_hit(hits)
         return _evidence(name, hits())
 
 
 def no_forks(target: Target) -> str:
     name, pid = target.daemon("agent", "agent", "host")
-    with _traced(pid, _FORKS, _INJECTED, f"--inject={_FORKS}:error=EAGAIN") as hits:
+    with traced(pid, _FORKS, _INJECTED, f"--inject={_FORKS}:error=EAGAIN") as hits:
         if name == "host":  # the supervisor forks only to replace a child
             os.kill(target.daemon("agent")[1], signal.SIGKILL)
         _await_hit(hits)
@@ -126,7 +126,7 @@ def no_forks(target: Target) -> str:
 def no_descriptors(target: Target) -> str:
     name, pid = target.daemon("agent", "manager")
     limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
-    with _traced(pid, "%desc,%network", "EMFILE") as hits:
+    with traced(pid, "%desc,%network", "EMFILE") as hits:
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
         try:
             time.sleep(target.seconds())
@@ -145,7 +145,7 @@ def full_run_directory(target: Target) -> str:
     def resize(blocks: int) -> None:
         subprocess.run(["mount", "-o", f"remount,nr_blocks={blocks}", run], check=True)
 
-    with _traced(pid, "%desc,%file", "ENOSPC") as hits:
+    with traced(pid, "%desc,%file", "ENOSPC") as hits:
         resize(before.f_blocks - before.f_bfree + 8192)
         try:
             with tempfile.TemporaryFile(dir=run, buffering=0) as filler:
@@ -204,7 +204,7 @@ def busy_volume(target: Target) -> str:
     for data in filter(os.path.ismount, target.host.state.glob("volumes/*/_data")):
         held = os.open(data, os.O_RDONLY)
         try:
-            with _traced(target.daemon("agent")[1], "umount2", "EBUSY") as hits:
+            with traced(target.daemon("agent")[1], "umount2", "EBUSY") as hits:
                 _await_hit(hits)
                 time.sleep(target.seconds())
                 return _evidence("agent", hits())
