@@ -81,7 +81,7 @@ class EngineControllers:
         self._secrets_and_configs = secrets_and_configs
 
     def make(self, task: AssignedTask) -> "EngineController":
-        controller = EngineController(
+        return EngineController(
             self._engine,
             self._images,
             self._credentials,
@@ -90,8 +90,6 @@ class EngineControllers:
             assignments=self._assignments,
             slow_starts=self._slow_starts,
         )
-        controller.failures.on_failure = self._images.task_failed
-        return controller
 
     def owned(self) -> Iterable[TaskID]:
         return [TaskID(c.record.owner) for c in self._engine.registry if c.record.owner]
@@ -111,7 +109,7 @@ class EngineController:
         assignments: Callable[[], Assignments],
         slow_starts: SlowStarts,
     ) -> None:
-        self.failures = ImageFailures(lambda: credentials.of(task.id))
+        self.failures = ImageFailures(lambda: credentials.of(task.id), images.task_failed)
         self._assignments = assignments
         self._slow_starts = slow_starts
         self._engine = engine

@@ -18,8 +18,8 @@ OnFailure = Callable[[Suspect], Sequence[Path]]
 class ImageFailures:
     """Counts one task's failure against its images. `auth` is for the main image."""
 
-    def __init__(self, auth: Callable[[], RegistryAuth | None]) -> None:
-        self.on_failure: OnFailure | None = None
+    def __init__(self, auth: Callable[[], RegistryAuth | None], on_failure: OnFailure) -> None:
+        self._on_failure = on_failure
         self._auth = auth
 
     @contextmanager
@@ -31,10 +31,10 @@ class ImageFailures:
             raise
         except ClusterError as error:
             failure = error if isinstance(error, RuntimeFailure) else RuntimeFailure(str(error))
-            if self.on_failure is None or failure.retryable or _has_other_cause(container):
+            if failure.retryable or _has_other_cause(container):
                 raise
             suspects = self._suspects(container, name)
-            if not (lost := [file for one in suspects for file in self.on_failure(one)]):
+            if not (lost := [file for one in suspects for file in self._on_failure(one)]):
                 raise
             raise RuntimeFailure(
                 f"{error}; its image is damaged on this node, which has lost {lost[0]}",

@@ -64,7 +64,7 @@ class ProblemKind(StrEnum):
     member](docs/reference/services.md#when-a-member-is-unhealthy) may keep running.
     """
     CRASH_LOOP = "crash-loop"
-    """Two or more tasks in a row crashed."""
+    """Two or more tasks in a row crashed, or a daemon or a part of the agent keeps failing."""
     CANNOT_START = "cannot-start"
     """A task was rejected and none runs in its place, or it waits for a [network
     share](docs/reference/bind-mounts.md#network-shares).

@@ -1,15 +1,20 @@
 """The agent's API for managers when the host moves to another cluster."""
 
 import asyncio
+import socket
 import ssl
 from collections.abc import AsyncIterator
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
 
 from agent.api.listeners.managers_api import ManagersApi
+from agent.loops import Loop, LoopRunner
+from shoal.common.aio.concurrent import alongside
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -116,3 +121,15 @@ async def test_api_serves_the_certificate_of_the_current_cluster(server: EngineS
         with pytest.raises((aiohttp.ClientConnectorError, ssl.SSLError, aiohttp.ClientOSError)):
             await ask(port, first, manager)
         running.cancel()
+
+
+async def test_taken_port_is_used_once_it_is_free(server: EngineServer, tmp_path: Path) -> None:
+    lab, manager, port = Lab(), NodeID("manager"), free_port()
+    membership = Membership(HostConfig(address="127.0.0.1", agent_port=port))
+    await membership.move(lab, manager)
+    run = AsyncMock(side_effect=ManagersApi(membership, server).run)
+    with socket.create_server(("127.0.0.1", port)) as other_program:
+        async with alongside(LoopRunner(tmp_path).run(Loop("API for managers", run))):
+            await until(lambda: run.await_count > 2)
+            other_program.close()
+            assert await first_status(port, lab, manager) == 200

@@ -1,43 +1,28 @@
 """Attaching standalone containers to cluster networks, against a real dispatcher."""
 
 import asyncio
-import random
 from collections.abc import AsyncIterator
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.current_node import CurrentNode
-from agent.cluster.host_cluster import HostCluster, Nodes
-from agent.cluster.journal import Journal
 from agent.cluster.network_attachment import AttachmentClient, AttachRequest
-from agent.cluster.session import Description
-from agent.cluster.status_report import Reports
-from agent.cluster.worker import Worker
-from agent.loops import LoopRunner, run_once
-from agent.mesh.host_mesh import Mesh
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.cluster.known_managers import save_managers
-from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import Role
-from shoal.common.pki.identity import CurrentIdentity, IdentityStore
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import ManagerAddress
 from shoal.model.changes import Create
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
-from shoal.model.objects import Network, NodeReport
+from shoal.model.objects import Network
 from shoal.model.spec.network import NetworkSpec
-from tests.doubles.fake_controller import FakeHost
-from tests.doubles.node import node_links, worker_links
 from tests.integration.agent.cluster import CLOCK, Lab
-from tests.integration.agent.test_cluster_agent import Network as Wires
-from tests.integration.agent.test_cluster_agent import Payloads
+from tests.integration.agent.node_host import Host
 from tests.polling import until
 
 pytestmark = pytest.mark.timeout(60)
@@ -70,41 +55,6 @@ async def lab() -> AsyncIterator[Lab]:
     leading.cancel()
     feeding.cancel()
     await asyncio.wait([leading, feeding])
-
-
-class Host:
-    """A cluster node with fake containers and a fake network."""
-
-    def __init__(self, lab: Lab, state: Path) -> None:
-        self.node = NodeID(lab.ids.new())
-        self.current = CurrentIdentity(lab.identity(self.node, Role.WORKER))
-        self.runs = FakeHost(CLOCK)
-        self.state = state
-        self.known: tuple[ManagerAddress, ...] = ()
-        self.config = HostConfig(state=str(state), run=str(state), address="127.0.0.1")
-        self.nodes = Mock(Nodes, make=self._make)
-        self.run_loop = LoopRunner(state).run
-
-    def cluster(self) -> HostCluster:
-        """Return the host's cluster state as after an agent start."""
-        IdentityStore(self.state / "identity").save(self.current.get())
-        node = CurrentNode()
-        mesh = Mesh(self.config, run_once, node.description_changed)
-        return HostCluster(self.config, None, mesh, node, self.nodes, self.run_loop, CLOCK)
-
-    def _make(self, host, current, managers, on_assignments, on_admission) -> ClusterAgent:
-        driven = worker_links(Payloads(), Wires(), run_loop=self.run_loop)
-        worker = Worker(
-            Journal(self.state), self.runs, driven, Reports(), CLOCK, random.Random(4)
-        )
-        links = node_links(
-            own_manager=host.manager_address,
-            describe=lambda: Description(NodeReport(addr="127.0.0.1")),
-            on_assignments=on_assignments,
-            on_admission=on_admission,
-            run_loop=self.run_loop,
-        )
-        return ClusterAgent(current, worker, self.known or managers, links, random.Random(5))
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -14,7 +15,7 @@ from agent.engine.events import EventBus
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.records import State
 from agent.logs.reader import LogReader
-from agent.loops import run_once
+from agent.loops import LoopRunner, run_once
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
@@ -22,6 +23,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerConfig, HealthConfig
 from tests.containers import make_container, make_plugins, make_record
+from tests.polling import until
 
 pytestmark = pytest.mark.looptime
 
@@ -93,3 +95,21 @@ async def test_a_paused_container_is_not_probed(tmp_path: Path) -> None:
         container.change_state(status="running")
         await asyncio.sleep(2)
         assert fake.probes > probes
+
+
+async def test_watch_of_plugin_mounts_starts_again_after_an_error(tmp_path: Path) -> None:
+    clock, watches, preparer = SystemClock(), Inotify(), Mock()
+    watch = preparer.plugin_mounts.watch = AsyncMock(side_effect=[OSError("no fork"), None])
+    run = LoopRunner(tmp_path).run
+    background_tasks = BackgroundTasks(
+        Mock(),
+        preparer,
+        EventBus(clock),
+        clock,
+        watches,
+        LogForwarding(LogReader(watches), make_plugins(tmp_path), run),
+        Volumes(tmp_path / "volumes", clock),
+        run,
+    )
+    async with background_tasks.run_beside(make_container(tmp_path, make_record())):
+        await until(lambda: watch.await_count == 2)

@@ -21,12 +21,12 @@ EXITED = RuntimeFailure("task: non-zero exit (1)", exit_code=1)
 
 def failed(tmp_path, error, /, lost=(), **state):
     """Return the error that the task gets, and whether it has counted."""
-    failures, container = ImageFailures(lambda: None), make_container(tmp_path, make_record())
-    failures.on_failure = Mock(return_value=lost)
+    on_failure, container = Mock(return_value=lost), make_container(tmp_path, make_record())
+    failures = ImageFailures(lambda: None, on_failure)
     container.change_state(**state)
     with pytest.raises(type(error)) as raised, failures.counted(container, "web:1"):
         raise error
-    return raised.value, failures.on_failure.called
+    return raised.value, on_failure.called
 
 
 async def test_failure_names_the_lost_file_of_its_image(tmp_path):

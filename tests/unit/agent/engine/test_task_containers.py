@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -121,8 +122,8 @@ class Bench:
         self.registry.add(self.container)
         self.controller = EngineController(
             cast("Engine", self),
-            cast("ImagePuller", None),
-            cast("Credentials", None),
+            Mock(ImagePuller, task_failed=lambda _: ()),
+            Credentials(),
             cast("SecretsAndConfigs", NoDependencies()),
             TASK,
             assignments=Assignments,

@@ -41,6 +41,9 @@ class Images:
         self.for_app: dict[str, bool] = {}
         self.logins: dict[str, RegistryAuth | None] = {}
 
+    def task_failed(self, suspect: object) -> tuple[()]:
+        return ()
+
     async def check(self, text: str) -> None:
         self.checked.append(text)
         error = self.checks.get(text, NotFound(f"No such image: {text}"))

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -79,3 +80,15 @@ async def test_retries_end_when_the_clock_is_right_again(tmp_path) -> None:
         node.loop.check_now()
         await asyncio.sleep(60)
     assert node.requests == before > 0
+
+
+async def test_forced_renewal_is_not_lost_with_a_failed_run(tmp_path, monkeypatch) -> None:
+    node = Node(tmp_path, timedelta())
+    first = node.current.get()
+    node.loop.force()
+    with monkeypatch.context() as patch:
+        patch.setattr(IdentityStore, "save", Mock(side_effect=RuntimeError("no thread")))
+        with pytest.raises(RuntimeError):
+            await node.loop.run()
+    async with node.running(), asyncio.timeout(3600):
+        assert await node.current.changed(first) is not first
