@@ -1,8 +1,8 @@
 """The table of the agent's loops, for `test_agent_loops.py` in `architecture` and in `e2e`.
 
 A row has the name of a `Loop`, and the functions that show that it works again after a failure:
-each of its functions with an endless `while True`, and one that does its work. Calls in a thread
-count only with `asyncio.to_thread`.
+each of its functions with an endless `while True`, and one that does its work. Calls in a
+thread count only with `asyncio.to_thread`.
 """
 
 LOOPS = {

@@ -37,6 +37,7 @@ from agent.engine.lifecycle_waits import wait_for_kill, wait_for_last_data, wait
 from agent.engine.mounts.volume_events import publish_volumes
 from agent.engine.records import State, Stop
 from agent.engine.retries import DELAYS, Retries, Work
+from agent.loops import HOST_ERRORS
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
@@ -218,7 +219,7 @@ class Lifecycle(TaskOwner):
     async def _stop_unattended(self, container: Container, limit: float = math.inf) -> None:
         try:
             await self._stop_once(container, limit)
-        except (ClusterError, OSError) as error:
+        except (ClusterError, *HOST_ERRORS) as error:
             _log.warning("container not stopped", container=container.id, reason=str(error))
 
     async def interrupt(self, container: Container, error: str, *, kill: bool) -> None:

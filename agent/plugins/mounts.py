@@ -13,6 +13,7 @@ from typing import Any
 import structlog
 from msgspec.structs import replace
 
+from agent.loops import HOST_ERRORS
 from agent.plugins.client import InvalidAnswer, Refused, with_retries
 from agent.plugins.mount_children import MountChildren
 from agent.plugins.mount_program import Bind
@@ -161,6 +162,6 @@ class PluginMounts(TaskOwner):
                     await self._volumes.unmount_due(
                         await self._volumes.survey.driver(volume.driver), name
                     )
-        except (ClusterError, OSError) as error:
-            return str(error)
+        except (ClusterError, *HOST_ERRORS) as error:
+            return str(error) or repr(error)
         return ""

@@ -12,6 +12,7 @@ import structlog
 from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.tcp_servers import require_sockets
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.host.config import HostConfig
 from shoal.model.access.records import (
@@ -51,6 +52,7 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
     async with DashboardServer(backend, config) as server:
         try:
             listening = await asyncio.start_server(server.accept, host, port, backlog=1024)
+            require_sockets(listening.sockets, host, port)
         except OSError as error:
             reason = access.listener.error
             if access.listener.refused_port != port:  # looking for the port's owner is slow

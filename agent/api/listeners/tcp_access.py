@@ -18,6 +18,7 @@ from typing_extensions import override
 
 from agent.loops import Loop, RunLoop
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.tcp_servers import require_sockets
 from shoal.common.clock import Clock
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.unix_client import connect_with_retries
@@ -108,6 +109,7 @@ class TcpAccess(TaskOwner):
         server = await asyncio.start_server(
             self._accept, host.address, host.port, backlog=_BACKLOG
         )
+        require_sockets(server.sockets, host.address, host.port)
         _log.info("API listens on TCP", address=host.address, port=host.port)
         # From Python 3.12, `serve_forever` ends only when each client has read its output.
         with closing(server):

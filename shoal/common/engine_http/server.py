@@ -19,6 +19,7 @@ from typing import Self
 import structlog
 from aiohttp import web
 
+from shoal.common.aio.tcp_servers import require_sockets
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
@@ -122,6 +123,7 @@ class EngineServer:
         try:
             site = web.TCPSite(runner, host, port, ssl_context=context, backlog=_BACKLOG)
             await site.start()
+            require_sockets(runner.addresses, host, port)
             yield
         finally:
             await self._close(runner)

@@ -1,13 +1,14 @@
 """The agent's API for managers when the host moves to another cluster."""
 
 import asyncio
+import errno
 import socket
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import aiohttp
 import pytest
@@ -133,3 +134,15 @@ async def test_taken_port_is_used_once_it_is_free(server: EngineServer, tmp_path
             await until(lambda: run.await_count > 2)
             other_program.close()
             assert await first_status(port, lab, manager) == 200
+
+
+async def test_api_listens_after_a_lack_of_descriptors(server: EngineServer, tmp_path) -> None:
+    """Without a descriptor, asyncio makes a server that has no socket, and raises nothing."""
+    lab, manager, port = Lab(), NodeID("manager"), free_port()
+    membership = Membership(HostConfig(address="127.0.0.1", agent_port=port))
+    await membership.move(lab, manager)
+    loop = Loop("API for managers", ManagersApi(membership, server).run)
+    async with alongside(LoopRunner(tmp_path).run(loop)):
+        with patch("socket.socket", side_effect=OSError(errno.EMFILE, "too many")) as opened:
+            await until(lambda: opened.called)
+        assert await first_status(port, lab, manager) == 200

@@ -178,3 +178,16 @@ async def test_stop_signal_that_was_not_sent_is_sent_by_the_next_stop(tmp_path: 
             await lifecycle.stop(worker.container)
         await lifecycle.stop(worker.container)
     assert worker.signals == [(TERM, 0), (KILL, 10)]
+
+
+@in_virtual_time
+async def test_adopted_stop_that_gets_no_thread_does_not_end_the_agent(tmp_path: Path) -> None:
+    worker = Worker(tmp_path)
+    async with worker.agent() as lifecycle:
+        await worker.begin_stop(lifecycle)
+    with patch.object(worker, "kill", side_effect=RuntimeError("can't start new thread")):
+        async with worker.agent():
+            await asyncio.sleep(3600)
+    async with worker.agent() as lifecycle:
+        await lifecycle.wait(worker.container)
+    assert [number for number, _ in worker.signals] == [TERM, KILL]
