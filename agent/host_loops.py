@@ -26,6 +26,7 @@ from shoal.common.aio.stalls import waited_seconds
 from shoal.common.host.host_problems import HostProblems
 
 MEMBERSHIP = "membership"
+"""The loop that a shutdown of the machine ends first."""
 
 
 def start_loops(parts: AgentParts, stack: AsyncExitStack) -> Mapping[str, "asyncio.Task[None]"]:
@@ -43,7 +44,7 @@ def host_loops(parts: AgentParts) -> list[Loop]:
     """Return the loops in the order of their start."""
     engine = parts.engine
     return [
-        Loop(MEMBERSHIP, parts.membership.run),
+        Loop("membership", parts.membership.run),
         Loop("replicated volumes", parts.nodes.replication.run),
         Loop("room for copies", parts.nodes.replication.watch_capacity, period=5),
         Loop("state files", parts.files.run),
@@ -84,16 +85,15 @@ def _image_cleanup(parts: AgentParts) -> list[Loop]:
         partial(disk_usage_percent, config.images),
     )
     old = OldAppImages(images, removal, deletes_pulled=config.host.reclaim_images_at != 0)
-    checks = {
-        "old app images": old.check,
-        "uploaded project files": UnusedProjectFiles(images, removal, parts.clock).check,
-    }
+    unused = UnusedProjectFiles(images, removal, parts.clock)
     return [
         Loop("image garbage collection", collector.run),
         Loop("image repair", ImageRepair(images, HostProblems(config.run)).run),
-        *(
-            Loop(name, partial(check_periodically, check, name), period=600)
-            for name, check in checks.items()
+        Loop("old app images", partial(check_periodically, old.check, "images"), period=600),
+        Loop(
+            "uploaded project files",
+            partial(check_periodically, unused.check, "project files"),
+            period=600,
         ),
     ]
 

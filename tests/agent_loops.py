@@ -21,7 +21,7 @@ LOOPS = {
     "API for managers": "ManagersApi.run ManagersApi.guard",
     "image garbage collection": "ImageGarbageCollector.check",
     "image repair": "ImageRepair.run ImageRepair.repair",
-    "old deploy images": "check_periodically OldDeployImages.check",
+    "old app images": "check_periodically OldAppImages.check",
     "uploaded project files": "check_periodically UnusedProjectFiles.check",
     "disks": "DiskWatch.run run_in_dedicated_thread",
     "charts": "ChartRecorder.run ChartRecorder._change_file",

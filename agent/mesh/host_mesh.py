@@ -6,11 +6,12 @@ file, socket or timer.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
 import structlog
+from msgspec.structs import replace
 
 from agent.loops import Loop, RunLoop
 from agent.mesh.host_setup import HostSetup, check_route
@@ -107,7 +108,7 @@ class Mesh:
                     await self._restore()
                 yield self
             finally:
-                await self._stop("device")  # first, because it starts the others
+                await self._stop("mesh device")  # first, because it starts the others
                 await self._stop(*self._tasks)
         self._setup.close()
 
@@ -155,7 +156,7 @@ class Mesh:
             except OSError as error:
                 raise Unavailable(f"cannot save the mesh's peers: {error}") from error
             if self.address != membership.address:
-                await self._stop("paths", "kernel events")
+                await self._stop("mesh paths", "mesh kernel events")
             self._membership = self._saved = membership
             self.removal = ""
             await self._reconcile()
@@ -283,8 +284,8 @@ class Mesh:
         membership = self._membership
         if membership is None and not self._setup.advertised_address():
             return
-        if "device" not in self._tasks:
-            self._start("device", self._keep_device)
+        if "mesh device" not in self._tasks:
+            self._start(Loop("mesh device", self._keep_device))
         error = ""
         try:
             await self._set_up(membership)
@@ -305,12 +306,14 @@ class Mesh:
     async def _set_up(self, membership: MeshMembership | None) -> None:
         if membership is None:
             raise FailedPrecondition(await asyncio.to_thread(self._setup.guard_without_peers))
-        if "kernel events" not in self._tasks:
+        if "mesh kernel events" not in self._tasks:
             names, subnet = KernelNames(self._config.link_prefix), membership.topology.subnet
-            self._start("kernel events", partial(watch_kernel, names, subnet, self._changed))
+            self._start(
+                Loop("mesh kernel events", partial(watch_kernel, names, subnet, self._changed))
+            )
         await asyncio.to_thread(self._setup.guard, membership)
         if self.removal:
-            await self._stop("paths")
+            await self._stop("mesh paths")
             await asyncio.to_thread(self._setup.device.take_down)
             if parse_cause(self.removal).kind is Why.IS_COPY:  # which names its own remedies
                 raise FailedPrecondition(self.removal)
@@ -326,10 +329,10 @@ class Mesh:
             await asyncio.to_thread(device.set_up, membership, self._key)
         finally:
             if device.index != index:
-                await self._stop("paths")
+                await self._stop("mesh paths")
         self._on_device = membership
-        if "paths" not in self._tasks:
-            self._start("paths", self._keep_paths)
+        if "mesh paths" not in self._tasks:
+            self._start(Loop("mesh paths", self._keep_paths))
         elif self._keeper is not None:
             self._keeper.update(membership)
         check_route(membership)
@@ -367,9 +370,9 @@ class Mesh:
         self._endpoints = dict(endpoints)
         self._changed.set()
 
-    def _start(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        loop = Loop(f"mesh {name}", run, fails_upgrade=False, backoff=_RESTART)
-        self._tasks[name] = self._group.create_task(self._run_loop(loop), name=f"mesh {name}")
+    def _start(self, loop: Loop) -> None:
+        running = self._run_loop(replace(loop, fails_upgrade=False, backoff=_RESTART))
+        self._tasks[loop.name] = self._group.create_task(running, name=loop.name)
 
     async def _stop(self, *names: str) -> None:
         tasks = [self._tasks.pop(name) for name in names if name in self._tasks]

@@ -20,11 +20,10 @@ def _sources() -> dict[str, str]:
 
 
 def loop_names(source: str) -> Iterator[str]:
-    """Yield the literal names. The test on a real agent also sees those that are computed."""
     for node in ast.walk(ast.parse(source)):
-        is_loop = isinstance(node, ast.Call) and ast.unparse(node.func) == "Loop"
-        if is_loop and isinstance(name := node.args[0], ast.Constant):
-            yield name.value
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "Loop":
+            name = node.args[0]
+            yield name.value if isinstance(name, ast.Constant) else f"<{ast.unparse(name)}>"
 
 
 def _can_end(node: ast.AST, *, breaks: bool = True) -> bool:
@@ -55,7 +54,8 @@ def endless_coroutines(node: ast.AST, prefix: str = "", owner: str = "") -> Iter
 def test_each_loop_has_a_row() -> None:
     sources = (source for source in _sources().values() if "Loop(" in source)
     names = {name for source in sources for name in loop_names(source)}
-    assert not names - LOOPS.keys(), f"give these loops a row in {TABLE}"
+    assert not names - LOOPS.keys(), f"give these loops a literal name, and a row in {TABLE}"
+    assert not LOOPS.keys() - names, f"remove these rows from {TABLE}"
 
 
 def test_each_endless_coroutine_belongs_to_a_loop() -> None:

@@ -99,7 +99,6 @@ class Host:
         web = container_of(self.cluster, "m1", "shop_web")
         self.cluster.run("m1", "exec", web, "nslookup", "-timeout=1", "db.", "127.0.0.11")
         calls = json.loads((self.directory / "calls.json").read_text() or "{}")
-        assert not calls.keys() - LOOPS.keys(), "give these loops a row in tests/agent_loops.py"
         missing = {name: set(LOOPS[name].split()) - set(calls.get(name, ())) for name in ROWS}
         return {name: functions for name, functions in missing.items() if functions}
 
