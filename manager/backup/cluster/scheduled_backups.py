@@ -95,8 +95,8 @@ class ScheduledBackups:
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
         _log.info("backup taken", location=location)
         # A retry would repeat the backup, and push older ones out of the retention.
-        if error := await outcome_of(self._images.clean_up):
-            _log.error("old images are deleted after the next backup", exc_info=error)
+        if failure := await outcome_of(self._images.clean_up):
+            _log.error("old images are deleted after the next backup", exc_info=failure)
         now = self._clock.now()
         due = next_time(schedule.spec.cron, now)
         return (
