@@ -55,6 +55,7 @@ from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.data_work import DataWork, VersionBackups
+from shoal.model.earlier_state import NodeAhead
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
@@ -209,6 +210,7 @@ KINDS = (
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.OWNER),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeAhead, Owner.NODE, Lifetime.OWNER),
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
     Kind(NodeWrittenVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),

@@ -21,6 +21,7 @@ from manager.dispatcher.admission import Admission
 from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
 from manager.dispatcher.deferred_changes import DeferredChanges
+from manager.dispatcher.earlier_state import StampCheck, refusal_removal
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.dispatcher.report_writes import report_writes
 from manager.store.codec import encode
@@ -166,6 +167,7 @@ class Sessions:
         self.clock = clock
         self._ids = ids
         self._admission = Admission(kv, memory, clock)
+        self._stamps = StampCheck(kv, memory, manager, clock)
         self._open: dict[NodeID, AgentSession] = {}
         self._opening: dict[NodeID, int] = {}
         self._keys_to_delete: list[StoredKey] = []
@@ -212,13 +214,7 @@ class Sessions:
         if lease is None:
             raise Unavailable("this manager has no quorum at present", retry_after=1.0)
         await self._barrier.wait()
-        if applied.incarnation == self._incarnation():
-            await self._memory.wait_for(applied.revision)
-        elif applied.incarnation > self._incarnation():
-            raise Unavailable(
-                "the cluster was recreated with --force-new-cluster without this manager",
-                retry_after=5.0,
-            )
+        await self._stamps.catch_up(node, applied)
         caller = self._admission.machine_of(
             machine.boot_id if machine else "", report, mesh, source
         )
@@ -249,10 +245,6 @@ class Sessions:
             self._opening[node] -= 1
             if not self._opening[node]:
                 del self._opening[node]
-
-    def _incarnation(self) -> int:
-        cluster = self._memory.cluster()
-        return cluster.incarnation if cluster is not None else 0
 
     async def _open_session(
         self, node: NodeID, identity: str, reports: Sequence[Put], lease: int
@@ -290,6 +282,7 @@ class Sessions:
                 if (part := self._memory.part(put.key.decode())) is None
                 or (part.raw or encode(part.record)) != put.value
             )
+            ops.extend(refusal_removal(self._memory, node))
             guard = ModRevisionIs(f"{ROOT}node/{node}".encode(), known.guard)
             result = await self._kv.txn((guard,), tuple(ops))
             if result.succeeded:

@@ -25,6 +25,7 @@ from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.model.changes import Group, Update
+from shoal.model.earlier_state import NodeAhead
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
@@ -67,7 +68,9 @@ def new_incarnation(view: View, me: NodeID, info: ManagerInfo, now: datetime) ->
     cluster = view.cluster()
     if cluster is None:
         raise Internal("the store of this host holds no cluster")
-    changed_cluster = replace(cluster, incarnation=cluster.incarnation + 1, forced_at=now)
+    of_nodes = (record.applied.incarnation for record in view.all_keyed(NodeAhead))
+    highest = max((cluster.incarnation, *of_nodes))  # a snapshot may lack a later restore
+    changed_cluster = replace(cluster, incarnation=highest + 1, forced_at=now)
     nodes = []
     for node in view.nodes():
         if node.id == me:

@@ -20,6 +20,7 @@ from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.replicas import is_asleep
+from manager.serving import is_down
 from manager.sidecars import joined_tasks
 from manager.view import View, creation_order, is_lost, is_review_app, is_stopped
 from shoal.model.api.node_dependencies import NodeDependency
@@ -91,7 +92,7 @@ class AppDependencies:
         self._view = view
         self._ties = NodeTies(view)
         self._managers = {node.id for node in _needed_managers(view)}
-        self._names = {node.id: node.name for node in view.nodes() if not is_lost(node)}
+        self._names = {node.id: node.name for node in view.nodes() if not is_down(node)}
         self._is_cluster = sum(1 for _ in view.nodes()) > 1
 
     def of(self, app: str) -> list[NodeDependency]:

@@ -100,6 +100,8 @@ class Why(Enum):
     # A host's `Swarm.Error`: the managers have refused it for good, or wait for the original.
     IS_COPY = "this machine is a copy of node {detail}"
     MAY_BE_COPY = "this machine may be a copy of node {detail}"
+    # A host's `Swarm.Error`: it has newer assignments than the store.
+    EARLIER_STATE = "the manager has an earlier state of the cluster than this node, {detail}"
     # The steps and the error of a restore.
     WARNING = "Warning: {detail}"
     WAITS_FOR_DEPLOY = "Waiting for the first deploy of {subject}, {detail}"

@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import subprocess
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -26,7 +25,6 @@ SERVICES = {
     "seeded": SLEEPER | {"volumes": ["/bin", "/etc", "/tmp"]},
 }
 NOTICE = "anonymous volumes of "
-RECONNECTING = re.compile("Node w1 does not respond|There is no report from node w1")
 
 
 @pytest.fixture
@@ -47,18 +45,6 @@ def switch(cluster: Cluster, host: str, version: Version) -> None:
             in [(n["hostname"], n["version"]) for n in status["nodes"]]
         ),
     )
-
-
-def status_after_reconnect(cluster: Cluster) -> str:
-    """Return the first `shoal status` that does not report w1 as disconnected. It must pass."""
-    command = [*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], "status"]
-    done = eventually(
-        partial(subprocess.run, command, capture_output=True, text=True, timeout=180),
-        lambda status: not RECONNECTING.search(status.stdout),
-        seconds=15,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
@@ -87,7 +73,7 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     switch(cluster, "m1", fourth)
     switch(cluster, "m1", TODAY)
     eventually(forecast, lambda text: "its data in /data is there" in text)
-    assert "its data in /data is there" in status_after_reconnect(cluster)
+    assert "its data in /data is there" in run("status")
     assert cluster.containers() == containers
 
     cluster.docker("m1", "node", "update", "--availability=active", "m1")

@@ -20,6 +20,7 @@ from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
+from manager.monitoring.problems.earlier_state import earlier_state, nodes_ahead
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
@@ -51,10 +52,7 @@ _RANKS: dict[str, int] = {name: rank for rank, name in enumerate((*Severity, *Pr
 
 def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[Problem, ...]:
     """Return all problems. `standings` may omit healthy services."""
-    lost = [
-        node for node in view.nodes() if is_lost(node) and not is_shutting_down(view, node.id)
-    ]
-    planned = [node for node in view.nodes() if is_shutting_down(view, node.id)]
+    ahead, planned, lost = _absent_nodes(view)
     filling = {
         node.id: (node, usage)
         for node in view.nodes()
@@ -67,7 +65,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         if not is_paused_keepalived(view, standing.service)
         if (found := trouble_of_service(standing, facts))
     ]
-    by_host, by_id = _by_cause(troubles, [*lost, *planned], filling)
+    by_host, by_id = _by_cause(troubles, [*ahead, *lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
     broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
@@ -75,6 +73,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     troubled = {trouble.name for trouble in troubles}
     problems = [
         *cluster.quorum_problems(view, facts),
+        *earlier_state(view, ahead, by_host),
         *(
             hosts.lost_host(view, quorum, node, by_host[node.id], facts)
             for node in lost
@@ -107,6 +106,16 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     ]
     problems = with_git_problems(view, facts, with_failed_updates(view, problems))
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _absent_nodes(view: View) -> tuple[list[Node], list[Node], list[Node]]:
+    """Return the nodes that are refused for their newer state, shutting down, and lost."""
+    ahead = nodes_ahead(view)
+    refused = {node.id for node in ahead}
+    others = [node for node in view.nodes() if node.id not in refused]
+    planned = [node for node in others if is_shutting_down(view, node.id)]
+    lost = [node for node in others if is_lost(node) and not is_shutting_down(view, node.id)]
+    return ahead, planned, lost
 
 
 def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:

@@ -40,6 +40,8 @@ def lost_host(
     view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], facts: Facts
 ) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
+    if facts.quorum and _is_reconnecting(node):
+        return _reconnecting(node, troubles)
     name = node.name
     risk = quorum.sentence if node.manager is not None else ""
     state, cause = (
@@ -61,41 +63,69 @@ def lost_host(
             outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR
-    anew = Action(
-        label="If it is lost for good, replace it, and lose its volumes",
-        command=f"shoal node add --replace {quote(name)} USER@HOST",
-    )
-    remove = Action(
-        label="Remove the node, and lose its volumes",
-        command=f"shoal node rm {quote(name)}",
-        request=Request(path=NODE_REMOVE.path(id=node.id)),
-        confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
-    )
     recovery = restore_advice(view, (trouble.name for trouble in troubles), facts.now)
     others = (trouble for trouble in troubles if trouble.name not in recovery.services)
     by_hand = (first for t in others for first in islice(volume_actions(view, t.task), 1))
-    restores = (*recovery.actions, *by_hand)
+    empty = (action for trouble in troubles for action in starting_empty(view, trouble.task))
+    giving_up = (*recovery.actions, *by_hand, *empty, *_removals(node))
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
         id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"Node {name} {state}{at_risk}",
-        reason=sentences(cause, risk, _effects(troubles), outlook, *recovery.sentences),
+        reason=sentences(cause, risk, effects(troubles), outlook, *recovery.sentences),
         since=node.lost_since or node.down_since,
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
         actions=(
             *(() if node.left else (bring_back(view, node),)),
-            *restores,
-            *(action for trouble in troubles for action in starting_empty(view, trouble.task)),
-            *((anew,) if node.state is NodeState.DOWN and not node.left else ()),
-            remove,
+            *(giving_up if node.state is NodeState.DOWN or node.left else ()),
         ),
     )
 
 
-def _effects(troubles: Sequence[Trouble]) -> str:
+def _is_reconnecting(node: Node) -> bool:
+    """Whether a lost node is not down yet, and nothing shows that its host is gone."""
+    is_silent = parse_cause(node.message).kind in (Why.NO_RESPONSE, Why.MASS_SILENCE)
+    return node.state is not NodeState.DOWN and not node.left and not is_silent
+
+
+def _reconnecting(node: Node, troubles: Sequence[Trouble]) -> Problem:
+    return Problem(
+        id=f"host/{node.id}",
+        kind=ProblemKind.HOST_LOST,
+        severity=worst(Severity.WARNING, *(trouble.severity for trouble in troubles)),
+        title=f"Node {node.name} is reconnecting",
+        reason=sentences(
+            "Its agent has no session, as for a few seconds after a restart of Shoal there or"
+            " on a manager",
+            effects(troubles),
+            "Its tasks move unless it is back within seconds",
+        ),
+        since=node.lost_since,
+        services=tuple(trouble.name for trouble in troubles),
+        hosts=(node.name,),
+        actions=(Action(label="See whether it is back", command="shoal node ls"),),
+    )
+
+
+def _removals(node: Node) -> Iterator[Action]:
+    name = node.name
+    if not node.left:
+        yield Action(
+            label="If it is lost for good, replace it, and lose its volumes",
+            command=f"shoal node add --replace {quote(name)} USER@HOST",
+        )
+    yield Action(
+        label="Remove the node, and lose its volumes",
+        command=f"shoal node rm {quote(name)}",
+        request=Request(path=NODE_REMOVE.path(id=node.id)),
+        confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
+    )
+
+
+def effects(troubles: Sequence[Trouble]) -> str:
     return f"As a result: {listed(one.effect for one in troubles)}" if troubles else ""
 
 
@@ -136,7 +166,7 @@ def filling_disk(
             f"{left} are free for {usage.directory}",
             "On a full disk, tasks cannot start, images cannot be pulled and volumes cannot"
             " grow",
-            _effects(troubles),
+            effects(troubles),
         ),
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments, connect, run_command
+from shoal.cli.client.earlier_state import check_not_refused, check_refuses_no_node
 from shoal.cli.client.endpoint import Endpoint, SshEndpoint, ssh_endpoint
 from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
@@ -95,6 +96,7 @@ async def _recover(arguments: argparse.Namespace) -> int:
         managers = {host.state.node_id: host for host in hosts if host.is_manager}
         await name_cluster(next(iter(managers.values())).client, arguments)
         if working := next((host for host in hosts if host.state.has_quorum), None):
+            await check_refuses_no_node(working.client)
             raise survivors.has_quorum_error(working.name)
         views = await run_by_key(
             (node_id, _view_of(host)) for node_id, host in managers.items()
@@ -130,6 +132,7 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
             endpoints.insert(0, target)
     hosts = await _reach(stack, endpoints)
     for host in hosts:
+        check_not_refused(host.state)
         if not host.state.node_id:
             _warn(f"{host.client.url} is in no cluster")
     hosts = [host for host in hosts if host.state.node_id]

@@ -56,6 +56,9 @@ RELEASED = {
     # Since 0.2, 0.3 or 0.4.
     "this machine is a copy of node w1, which is": Why.IS_COPY(detail="w1, which is"),
     "this machine may be a copy of node w1: it": Why.MAY_BE_COPY(detail="w1: it"),
+    "the manager has an earlier state of the cluster than this node, as": Why.EARLIER_STATE(
+        detail="as"
+    ),
     "Warning: db has no image": Why.WARNING(detail="db has no image"),
     "Waiting for the first deploy of shop, because": Why.WAITS_FOR_DEPLOY("shop", "because"),
     "the restore was cancelled. Nothing": Why.RESTORE_CANCELLED(detail=". Nothing"),

@@ -1,0 +1,25 @@
+"""Tells a user that the cluster's store has returned to an earlier state."""
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.host_info import SwarmState
+from shoal.model.api.problems import EARLIER_STATE, Problem
+from shoal.model.api.shoal_routes import PROBLEMS
+from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.stored_causes import Why, parse_cause
+
+
+def check_not_refused(state: SwarmState) -> None:
+    """Raise the managers' explanation if they refuse this host for its newer state."""
+    if parse_cause(state.error).kind is Why.EARLIER_STATE:
+        raise FailedPrecondition(state.error)
+
+
+async def check_refuses_no_node(manager: Client) -> None:
+    """Raise the problem's text if this manager refuses nodes for their newer state."""
+    try:
+        problems = await manager.get(PROBLEMS.path(), list[Problem])
+    except NotFound:  # a manager of 0.1
+        return
+    for problem in problems:
+        if problem.id == EARLIER_STATE:
+            raise FailedPrecondition(f"{problem.title}. {problem.reason}")

@@ -1,0 +1,76 @@
+"""Only a node that is down, and is not refused for its newer state, is offered for removal."""
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.model.assignment import Stamp
+from shoal.model.earlier_state import FORCE_COMMAND, NodeAhead
+from shoal.model.objects import ManagerInfo
+from shoal.model.states import NodeState
+from shoal.model.stored_causes import Why
+from tests.builders import at, make_cluster, make_node
+from tests.unit.manager.monitoring.problems.test_diagnosis import (
+    bound_to,
+    manager,
+    problems,
+    waiting,
+)
+
+DOWN = make_node("w1", state=NodeState.DOWN, session=False)
+RECONNECTING = replace(make_node("w1", session=False), lost_since=at(9))
+
+
+def ahead(*managers: str, incarnation: int = 1) -> NodeAhead:
+    applied = Stamp(incarnation=1, epoch=5, revision=900)
+    return NodeAhead(
+        id=NodeAhead.id_for("w1"), applied=applied, incarnation=incarnation, managers=managers
+    )
+
+
+def commands(problem) -> str:
+    return "\n".join(action.command for action in problem.actions)
+
+
+@pytest.mark.parametrize("node", [DOWN, RECONNECTING])
+def test_node_with_newer_state_gets_the_cause_and_the_command_instead_of_removal(node):
+    (problem,) = problems(make_cluster(), manager("m1"), node, ahead("m1"))
+    assert (problem.severity, problem.hosts) == ("error", ("host-w1",))
+    assert "VM snapshot" in problem.title
+    assert "older releases may start on newer data" in problem.reason
+    assert commands(problem).endswith(FORCE_COMMAND)
+    assert len(problem.actions) == 1
+
+
+def test_service_that_waits_for_a_refused_node_belongs_to_its_problem():
+    (problem,) = problems(make_cluster(), manager("m1"), DOWN, ahead("m1"), *waiting_for_w1())
+    assert (problem.severity, problem.services) == ("critical", ("on-w1",))
+
+
+def waiting_for_w1():
+    service = bound_to("w1")
+    return service, waiting(service, "no suitable node (1 of 1: constraint node.id==w1)")
+
+
+def test_refusal_counts_only_from_most_managers_and_until_a_new_cluster_is_forced():
+    three = (make_cluster(), *map(manager, ("m1", "m2", "m3")), DOWN)
+    assert [p.id for p in problems(*three, ahead("m1", "m2"))] == ["earlier-state"]
+    assert [p.id for p in problems(*three, ahead("m1"))] == ["host/w1"]
+    assert [p.id for p in problems(*three, ahead("m1", "m2", incarnation=0))] == ["host/w1"]
+
+
+@pytest.mark.parametrize("role", [None, ManagerInfo()])
+def test_node_that_has_just_lost_its_session_is_reconnecting(role):
+    (problem,) = problems(replace(RECONNECTING, manager=role))
+    assert (problem.severity, problem.title) == ("warning", "Node host-w1 is reconnecting")
+    assert "nothing can be changed" not in problem.reason
+    assert commands(problem) == "shoal node ls"
+
+
+@pytest.mark.parametrize("why", [Why.NO_RESPONSE(), Why.MASS_SILENCE(detail="it waits")])
+def test_node_whose_host_is_silent_is_not_offered_for_removal_until_it_is_down(why):
+    (silent,) = problems(replace(RECONNECTING, message=why.text))
+    assert (silent.severity, silent.title) == ("error", "Node host-w1 does not respond")
+    assert "shoal node" not in commands(silent)
+    (down,) = problems(DOWN)
+    assert down.id == silent.id
+    assert "shoal node rm host-w1" in commands(down)
