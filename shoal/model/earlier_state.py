@@ -1,10 +1,11 @@
 """The record and the advice for a store that has returned to an earlier state. Pure."""
 
+from shoal.model.api.quorum import RECOVER_COMMAND
 from shoal.model.assignment import Stamp
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
 
-FORCE_COMMAND = "docker swarm init --force-new-cluster"
+FORCE_COMMAND = f"{RECOVER_COMMAND} --force-new-cluster"
 CAUSE = "as after a return to a VM snapshot"
 LOSSES = (
     "Every change to the cluster since that state is then lost, such as deploys, secrets, new"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.cluster import build_images
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.test_damaged_store import await_status, damage, said, state
 from tests.e2e.test_lost_hosts import running
@@ -33,7 +34,9 @@ def test_worker_is_refused_with_advice_until_a_new_cluster_is_forced(
         shutil.rmtree(directory)
         shutil.move(tmp_path / "etcd", directory)
 
+    build_images()
     with running(1, 1) as hosts:
+        hosts.load("busybox-latest")
         damage(
             hosts,
             "m1",
@@ -42,7 +45,9 @@ def test_worker_is_refused_with_advice_until_a_new_cluster_is_forced(
         await_status(hosts, "m1", "No problems.")
         write_labels(hosts, 40)
         on_worker = ("--no-resolve-image", "--name=later", "--constraint=node.role==worker")
-        hosts.docker("m1", "service", "create", "-d", *on_worker, "any:1")
+        hosts.docker(
+            "m1", "service", "create", "-d", *on_worker, "busybox:latest", "sleep", "1d"
+        )
         containers = eventually(lambda: tasks_on_worker(hosts), bool)
         if has_caught_up:
             os.kill(agent := hosts.pids("w1")["agent"], signal.SIGSTOP)
@@ -70,6 +75,10 @@ def test_worker_is_refused_with_advice_until_a_new_cluster_is_forced(
                 assert "shoal node rm" not in text
         assert tasks_on_worker(hosts) == containers
 
-        hosts.docker("m1", "swarm", "init", "--force-new-cluster")
+        force = ("cluster", "recover", "--force-new-cluster")
+        assert "add --yes" in said(hosts, "m1", *force)
+        done = hosts.run_shoal("m1", *force, "--yes")
+        assert done.returncode == 0, done.stderr
         await_status(hosts, "m1", "No problems.")
         eventually(lambda: not tasks_on_worker(hosts), bool)
+        assert "nothing to recover" in said(hosts, "m1", *force, "--yes")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from manager.monitoring.problems.hosts import effects, on_host
+from manager.monitoring.problems.hosts import effects
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.wording import listed, sentences
@@ -35,7 +35,6 @@ def earlier_state(
         return
     names = tuple(node.name for node in nodes)
     waiting = [trouble for node in nodes for trouble in troubles.get(node.id, ())]
-    managers = sorted((n for n in view.nodes() if n.manager), key=lambda n: not n.is_connected)
     records = filter(None, (view.keyed(NodeAhead, node.id) for node in nodes))
     yield Problem(
         id=EARLIER_STATE,
@@ -45,20 +44,19 @@ def earlier_state(
         reason=sentences(
             f"Nodes with newer state cannot connect: {listed(names)}",
             "Their containers keep running; do not remove these nodes",
-            f"`{FORCE_COMMAND}` on the manager continues from the earlier state",
+            f"`{FORCE_COMMAND}` continues from the earlier state",
             LOSSES,
-            "The other managers become workers" if len(managers) > 1 else "",
+            "The other managers become workers" if quorum_of(view).managers > 1 else "",
             NO_LOSS,
             effects(waiting),
         ),
         since=min(record.created_at for record in records),
         services=tuple(trouble.name for trouble in waiting),
         hosts=names,
-        actions=tuple(
+        actions=(
             Action(
                 label="Continue from the earlier state, and lose the changes since then",
-                command=on_host(view, manager, FORCE_COMMAND),
-            )
-            for manager in managers[:1]
+                command=FORCE_COMMAND,
+            ),
         ),
     )

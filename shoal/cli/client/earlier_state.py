@@ -14,12 +14,10 @@ def check_not_refused(state: SwarmState) -> None:
         raise FailedPrecondition(state.error)
 
 
-async def check_refuses_no_node(manager: Client) -> None:
-    """Raise the problem's text if this manager refuses nodes for their newer state."""
+async def earlier_state_problem(manager: Client) -> Problem | None:
+    """Return the problem that a manager refuses nodes for their newer state, if it does."""
     try:
         problems = await manager.get(PROBLEMS.path(), list[Problem])
-    except NotFound:  # a manager of 0.1
-        return
-    for problem in problems:
-        if problem.id == EARLIER_STATE:
-            raise FailedPrecondition(f"{problem.title}. {problem.reason}")
+    except NotFound:  # a manager that is too old to list problems
+        return None
+    return next((problem for problem in problems if problem.id == EARLIER_STATE), None)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments, connect, run_command
-from shoal.cli.client.earlier_state import check_not_refused, check_refuses_no_node
+from shoal.cli.client.earlier_state import check_not_refused, earlier_state_problem
 from shoal.cli.client.endpoint import Endpoint, SshEndpoint, ssh_endpoint
 from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
@@ -85,6 +85,12 @@ def add_commands(commands: Subcommands) -> None:
         metavar="NODE",
         help="continue from this manager (default: the one with the newest state)",
     )
+    parser.add_argument(
+        "--force-new-cluster",
+        action="store_true",
+        help="continue from a manager that has a quorum, but has returned to a VM snapshot;"
+        " the changes since then are lost",
+    )
     add_yes_argument(parser)
     add_connection_arguments(parser)
     parser.set_defaults(action=lambda arguments: run_command(partial(_recover, arguments)))
@@ -96,8 +102,8 @@ async def _recover(arguments: argparse.Namespace) -> int:
         managers = {host.state.node_id: host for host in hosts if host.is_manager}
         await name_cluster(next(iter(managers.values())).client, arguments)
         if working := next((host for host in hosts if host.state.has_quorum), None):
-            await check_refuses_no_node(working.client)
-            raise survivors.has_quorum_error(working.name)
+            await _continue_from_earlier_state(working, hosts, arguments)
+            return 0
         views = await run_by_key(
             (node_id, _view_of(host)) for node_id, host in managers.items()
         )
@@ -107,7 +113,9 @@ async def _recover(arguments: argparse.Namespace) -> int:
             raise FailedPrecondition(
                 f"{kept.name} is locked: run `docker swarm unlock` there, and try again"
             )
-        await _confirm(plan, is_confirmed=arguments.yes)
+        await _confirm(
+            list(survivors.consequences(plan)), plan.kept.name, is_confirmed=arguments.yes
+        )
         for host in managers.values():  # the user may have taken long to answer
             if (await swarm_state(host.client)).has_quorum:
                 raise survivors.has_quorum_error(host.name)
@@ -121,6 +129,20 @@ async def _recover(arguments: argparse.Namespace) -> int:
     return 0
 
 
+async def _continue_from_earlier_state(
+    manager: _Host, hosts: Sequence[_Host], arguments: argparse.Namespace
+) -> None:
+    """Recover a cluster that has a quorum, which is needed only if its store has gone back."""
+    if (problem := await earlier_state_problem(manager.client)) is None:
+        raise survivors.has_quorum_error(manager.name)
+    text = f"{problem.title}. {problem.reason}"
+    if not arguments.force_new_cluster:
+        raise FailedPrecondition(f"{text} Nothing was changed.")
+    await _confirm([text], manager.name, is_confirmed=arguments.yes)
+    await _force(manager, hosts)
+    print("The other nodes reconnect now. Deploy your current releases again.", flush=True)
+
+
 async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> list[_Host]:
     """Reach the named hosts, and the other managers of their saved cluster."""
     endpoints: list[Endpoint] = [ssh_endpoint(host) for host in arguments.hosts]
@@ -132,7 +154,6 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
             endpoints.insert(0, target)
     hosts = await _reach(stack, endpoints)
     for host in hosts:
-        check_not_refused(host.state)
         if not host.state.node_id:
             _warn(f"{host.client.url} is in no cluster")
     hosts = [host for host in hosts if host.state.node_id]
@@ -142,6 +163,8 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
     if saved is not None:
         hosts += await _reach_saved(stack, saved, hosts, {each.url for each in endpoints})
     if (first := next((host for host in hosts if host.is_manager), None)) is None:
+        for host in hosts:
+            check_not_refused(host.state)
         raise Unavailable(
             f"no manager was reached. Name one that is left: {RECOVER_COMMAND} USER@HOST. If"
             " none is left, restore a backup with `shoal restore`, or on new hosts with"
@@ -222,10 +245,9 @@ async def _view_of(host: _Host) -> HostQuorum:
         return HostQuorum(managers=(own, *(ManagerContact(node_id=n, name=n) for n in others)))
 
 
-async def _confirm(plan: Plan, *, is_confirmed: bool) -> None:
-    lines = list(survivors.consequences(plan))
+async def _confirm(lines: Sequence[str], kept: str, *, is_confirmed: bool) -> None:
     if has_terminal() and not is_confirmed:
-        await confirm(lines, f"Continue from {printable(plan.kept.name)}?")
+        await confirm(lines, f"Continue from {printable(kept)}?")
         return
     print(*map(printable, lines), sep="\n", file=sys.stderr, flush=True)
     if not is_confirmed:
