@@ -20,7 +20,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.linux.disk_space import full_disk_warning
+from shoal.common.linux.disk_space import file_system_of, full_disk_warning
 from shoal.model.api import shoal_routes
 from shoal.model.api.host_problems import DISK_FULL
 from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
@@ -98,6 +98,7 @@ def _measure(engine: Engine, images: ImageStore, audit: HostLog, directory: str)
     memory = {row[0]: int(row[1]) * 1024 for row in rows}
     return HostUsage(
         directory=directory,
+        file_system=str(file_system_of(Path(directory))),
         disk_bytes=(disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize,
         free_disk_bytes=disk.f_bavail * disk.f_frsize,
         inodes=disk.f_files,

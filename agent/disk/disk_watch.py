@@ -1,4 +1,4 @@
-"""Reports the disks of the state directory that do not accept writes.
+"""Reports the disks of the state and run directories that do not accept writes.
 
 A disk can refuse writes while its mount flags and free space look fine: after an I/O error,
 under a quota, or when btrfs has no room for metadata. So a small file is written as a test.
@@ -16,6 +16,7 @@ from shlex import quote
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
+from shoal.common.linux.disk_space import exhausted_part, file_system_of
 from shoal.model.api.host_problems import DISK_FULL, DISK_STALLED, OF_DISK, HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 
@@ -23,6 +24,7 @@ _LOOK_SECONDS = 5.0
 _WRITE_SECONDS = 20.0
 """The interval of test writes on healthy disks; each one wears flash memory a little."""
 _STALL_SECONDS = 20.0
+_LOW_FRACTION = 0.1
 _EFFECTS = (
     "Running containers are left alone, but no task can start and no image can be pulled."
 )
@@ -32,7 +34,7 @@ _KERNEL_LOG = Remedy(
 
 
 class DiskWatch:
-    """Checks the disk of `state`, and those that are mounted at `parts` of it."""
+    """Checks the disk of `state`, those mounted at `parts` of it, and the run directory's."""
 
     def __init__(self, state: Path, parts: Sequence[Path], problems: HostProblems) -> None:
         self._state = state
@@ -51,8 +53,27 @@ class DiskWatch:
     def check(self) -> bool:
         """Write to each disk, and report or end its problem; return whether all are healthy."""
         found = [problem for disk in self._disks() if (problem := self._problem_of(disk))]
+        if (of_run := self._problem_of_run_directory()) is not None:
+            found.append(of_run)
         self._problems.report_all(OF_DISK, found)
-        return not found
+        is_well = all(problem.severity is Severity.WARNING for problem in found)
+        if is_well:
+            self._problems.reserve_room()
+        return is_well
+
+    def _problem_of_run_directory(self) -> HostProblem | None:
+        """Judge it by its figures: its small files come and go, so a write proves little."""
+        run = self._problems.run
+        if (mounted := file_system_of(run)) == file_system_of(self._state):
+            return None
+        usage = os.statvfs(mounted)
+        if lacks := exhausted_part(usage):
+            return _full(run, f"has no free {lacks}")
+        if usage.f_bavail < usage.f_blocks * _LOW_FRACTION:
+            return _filling(run, "space")
+        return (
+            _filling(run, "inodes") if usage.f_favail < usage.f_files * _LOW_FRACTION else None
+        )
 
     def _is_read_only(self) -> bool:
         return not os.access(self._state, os.W_OK)
@@ -73,7 +94,9 @@ class DiskWatch:
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 return _unwritable(directory, error)
-            return _full(directory, error)
+            lacks = exhausted_part(os.statvfs(directory))
+            refusal = f"refuses writes: {error.strerror}"
+            return _full(directory, f"has no free {lacks}" if lacks else refusal)
         finally:
             alarm.cancel()
             alarm.join()
@@ -92,17 +115,35 @@ def _stalled(directory: Path) -> HostProblem:
     )
 
 
-def _full(directory: Path, error: OSError) -> HostProblem:
-    look = f"df -h {quote(str(directory))}; df -i {quote(str(directory))}"
+def _free_some(mounted: Path) -> Remedy:
+    look = f"df -h {quote(str(mounted))}; df -i {quote(str(mounted))}"
+    return Remedy(label="Check its bytes, inodes and quota, and free some", command=look)
+
+
+def _filling(directory: Path, part: str) -> HostProblem:
+    """It has the ID of `_full`, so that its alert does not resolve when the disk is full."""
+    mounted = file_system_of(directory)
+    return HostProblem(
+        id=f"{DISK_FULL}{directory}",
+        kind=ProblemKind.DISK_FILLING,
+        severity=Severity.WARNING,
+        title=f"The disk of {directory} is nearly full",
+        reason=f"The file system {mounted} has used {1 - _LOW_FRACTION:.0%} of its {part}. When"
+        " it is full, no container can start.",
+        remedies=(_free_some(mounted),),
+    )
+
+
+def _full(directory: Path, state: str) -> HostProblem:
+    mounted = file_system_of(directory)
     return HostProblem(
         id=f"{DISK_FULL}{directory}",
         kind=ProblemKind.DISK_FILLING,
         severity=Severity.ERROR,
         title=f"The disk of {directory} is full",
-        reason=f"A write to it failed: {error.strerror}. {_EFFECTS}",
-        remedies=(
-            Remedy(label="Check its bytes, inodes and quota, and free some", command=look),
-        ),
+        reason=f"The file system {mounted} {state}. {_EFFECTS}",
+        remedies=(_free_some(mounted),),
+        file_system=str(mounted),
     )
 
 

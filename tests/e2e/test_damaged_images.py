@@ -63,7 +63,7 @@ def test_failing_task_gets_its_layer_from_another_node(cluster, build):
         )
     finally:
         cluster.docker("m2", "service", "rm", "fragile")
-        for notice in (cluster.run_directory("m1") / "problems").glob("*"):
+        for notice in (cluster.run_directory("m1") / "problems").glob("*.json"):
             notice.unlink()  # it would outlast this test
 
 

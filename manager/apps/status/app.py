@@ -7,6 +7,7 @@ from manager.apps.status.canaries import running_canary
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.ingress.traefik_service import active_settings
+from manager.orchestration.orchestrator.cron_jobs import planned_run, run_start
 from manager.orchestration.orchestrator.readiness import (
     NO_NODE,
     PAUSED,
@@ -107,6 +108,8 @@ def service_status(
         desired=tasks.desired,
         canary=running_canary(view, service),
         scaling=scaling_status(view, service),
+        next_run=planned_run(view, service),
+        run_started=run_start(view, service) if is_periodic(service.spec) else None,
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
     )

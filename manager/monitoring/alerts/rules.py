@@ -19,6 +19,7 @@ from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
     NO_QUORUM,
     NO_REPORT,
+    OF_CRON_RUN,
     OF_GIT,
     OF_HOST,
     OF_UPDATE,
@@ -44,7 +45,7 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
-_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE)
+_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE, OF_CRON_RUN)
 _UNREACHABLE = "unreachable/"
 _FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/")
 """With a node's ID, the start of the IDs of problems that only its report shows."""

@@ -136,7 +136,11 @@ def certificate_problems(facts: Facts) -> Iterator[Problem]:
             CertificateState.FAILING,
             CertificateState.EXPIRED,
         ):
-            groups.setdefault(certificate.message, []).append(certificate)
+            # An expired one without a route has no message. Its date keeps it in its group.
+            key = certificate.message or str(
+                certificate.not_after and certificate.not_after.date()
+            )
+            groups.setdefault(key, []).append(certificate)
     for group in groups.values():
         first = group[0]
         severity, state = Severity.WARNING, f"expires on {first.not_after:%Y-%m-%d}"

@@ -17,6 +17,7 @@ from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.copied_nodes import copied_nodes
+from manager.monitoring.problems.cron_runs import blocked_cron_jobs
 from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
@@ -98,6 +99,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *canary_problems(view, facts, troubled),
         *services_at_max(view, facts, troubled),
         *crowded_services(view, facts, troubled),
+        *blocked_cron_jobs(view, facts.now, troubled),
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *expiring_user_certificates(view, facts.now),

@@ -8,6 +8,7 @@ from msgspec import Struct
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
+from manager.monitoring.problems.full_disks import with_file_system
 from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
 from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
 from manager.monitoring.problems.volume_backups import restore_advice
@@ -144,6 +145,8 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     """Combine the diagnoses of services with the same `problem_id` into one problem."""
     first, names = troubles[0], tuple(trouble.name for trouble in troubles)
     task, cause = first.task, first.cause
+    if task is not None and cause.kind is ProblemKind.DISK_FILLING:
+        cause = with_file_system(view, cause, task, facts)
     effect = first.effect if len(troubles) == 1 else f"{listed(names)} cannot start tasks"
     nodes = (
         view.node(trouble.task.node_id)

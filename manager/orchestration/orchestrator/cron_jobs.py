@@ -9,6 +9,7 @@ Until a cluster from a backup has taken over, no run starts, and none is caught 
 """
 
 import re
+from collections.abc import Iterator
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.pauses import CRON_JOBS
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
-from shoal.model.defaults import is_job, job_schedule
+from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import JobStatus, Service, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
@@ -65,6 +66,30 @@ def next_run(schedule: str, after: datetime) -> datetime | None:
     except CronSimError as error:
         raise ValueError(str(error)) from error
     return due.astimezone(after.tzinfo) if due is not None else None
+
+
+def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
+    """Yield the times at which a valid schedule is due."""
+    while (due := next_run(schedule, after)) is not None:
+        yield due
+        after = due
+
+
+def run_start(view: View, service: Service) -> datetime | None:
+    """Return when a job's run in progress started; None if there is none."""
+    if service.job_status is None or not _is_under_way(view, service):
+        return None
+    return service.job_status.last_execution
+
+
+def planned_run(view: View, service: Service) -> datetime | None:
+    """Return when a cron job starts next; None during a run, a stop or a pause."""
+    if not is_periodic(service.spec) or CRON_JOBS.holds(view):
+        return None
+    if _is_under_way(view, service) or is_stopped(view, service):
+        return None
+    after = _last_end_or_change(view, service, service.updated_at)
+    return next_run(job_schedule(service.spec), after)
 
 
 def check_schedule(spec: ServiceSpec, now: datetime) -> None:

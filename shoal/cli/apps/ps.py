@@ -13,10 +13,10 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps import AppStatus
+from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.shoal_routes import APP_LIST
 from shoal.model.autoscaling.records import KEPT_CHANGES
-from shoal.model.formats.wording import ago
+from shoal.model.formats.wording import ago, utc_text
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -55,7 +55,19 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
 
 def _states(app: AppStatus) -> str:
     states = ", ".join(sorted({short_state(service) for service in app.services}))
+    if runs := [service.next_run for service in app.services if service.next_run]:
+        states += f"; next run at {utc_text(min(runs))}"
     return with_lag(states or "no services", app)
+
+
+def _message(service: ServiceStatus) -> str:
+    run = f"next run at {utc_text(service.next_run)}" if service.next_run else ""
+    if service.run_started:
+        run = (
+            f"running since {utc_text(service.run_started)}; next run at the first scheduled"
+            " time after this one ends"
+        )
+    return "; ".join(filter(None, (service.message, run)))
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
@@ -67,8 +79,8 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     replicas, now = await list_replicas(client, target), SystemClock().now()
     print_services(target.services)
     for service in target.services:
-        if service.message:
-            print(printable(f"{service.name}: {service.message}"))
+        if message := _message(service):
+            print(printable(f"{service.name}: {message}"))
     print_scaling(target.services, changes=KEPT_CHANGES)
     app, _, part = name.partition("/")
     await print_last_rollout(client, app, part and target.services[0].name)

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
+from shoal.cli.client.certificate_dates import why_client_is_outdated, why_server_is_outdated
 from shoal.cli.client.endpoint import TlsEndpoint
 from shoal.cli.client.relay import Dial, RemoteConnection
 from shoal.common.engine_http.client import Client
@@ -28,9 +29,12 @@ async def tls_dialer(endpoint: TlsEndpoint) -> Dial:
         async with asyncio.timeout(_CONNECT_SECONDS):
             await Client("the host", connect).fetch(Request("GET", "/_ping"))
     except (Unavailable, OSError, ValueError) as error:  # ValueError: an invalid domain
+        reason = connection_failure(error)
+        if outdated := why_client_is_outdated(endpoint.certificates / "cert.pem"):
+            reason = f"{outdated}. The connection's error was: {reason}"
         raise Unavailable(
             f"cannot connect to {endpoint.url} with the certificates in"
-            f" {endpoint.certificates}: {connection_failure(error)}"
+            f" {endpoint.certificates}: {reason}"
         ) from error
     return partial(dial_tls, endpoint.host, endpoint.port, context)
 
@@ -39,7 +43,9 @@ def connection_failure(error: Exception) -> str:
     """Describe the error in the words of the docker CLI."""
     match error:
         case ssl.SSLCertVerificationError():
-            return f"x509: {error}"
+            return f"x509: {why_server_is_outdated(error) or error}"
+        case ssl.SSLError() if "ALERT_CERTIFICATE_EXPIRED" in str(error):
+            return "the client certificate has expired, by the server's clock"
         case ssl.SSLError():
             return PLAIN_HTTP if "WRONG_VERSION" in str(error) else str(error)
         case OSError(errno=int(number)) if number > 0:  # negative for a failed DNS lookup

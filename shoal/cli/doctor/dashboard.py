@@ -35,8 +35,9 @@ def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
         )
     for user in status.users:
         if (ends := user.certificate_expires) is not None and ends - now < SOON:
+            verb = "expired" if ends <= now else "expires"
             yield warning(
-                f"the certificate of user {user.name} expires on {ends:%Y-%m-%d}",
+                f"the certificate of user {user.name} {verb} on {ends:%Y-%m-%d}",
                 f"`shoal access update {shlex.quote(user.name)} --certificate` issues a new"
                 " one",
             )

@@ -2,13 +2,16 @@
 
 Any daemon reports them. The agent sends them to the managers with its usage, and `shoal doctor`
 reads them, also while no daemon runs. They survive a crash of their reporter but not a reboot,
-and a full or read-only disk does not affect them.
+and a full or read-only disk does not affect them. If the run directory itself is full, a
+problem takes the place of a file that was reserved for that.
 """
 
+import errno
 import hashlib
 import os
 import threading
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -16,10 +19,14 @@ import structlog
 from msgspec.structs import replace
 
 from shoal.common.clock import SystemClock
-from shoal.common.linux.synced_files import replace_file
-from shoal.model.api.host_problems import HostProblem
+from shoal.common.linux.synced_files import replace_file, staged_file
+from shoal.model.api.host_problems import OF_DISK, HostProblem
 
 _log = structlog.get_logger(__name__)
+
+_RESERVED_FILES, _RESERVED_BYTES = 16, 4096
+_ONLY_FOR_DISKS = 4
+"""A full run directory causes many problems. They must leave room for its own."""
 
 
 class HostProblems:
@@ -29,7 +36,8 @@ class HostProblems:
     """
 
     def __init__(self, run: Path | str) -> None:
-        self._directory = Path(run) / "problems"
+        self.run = Path(run)
+        self._directory = self.run / "problems"
         self._lock = threading.Lock()
 
     def report(self, problem: HostProblem) -> None:
@@ -42,12 +50,43 @@ class HostProblems:
             if problem == known:
                 return
             try:
-                self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                replace_file(file, msgspec.json.encode(problem), sync="none")
+                self._write(file, problem)
             except OSError as error:
                 _log.error("cannot record a problem", id=problem.id, reason=str(error))
         if known is None:  # last, because the log may be on a disk that blocks
             _log.error("problem", id=problem.id, title=problem.title, reason=problem.reason)
+
+    def _write(self, file: Path, problem: HostProblem) -> None:
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        content = msgspec.json.encode(problem)
+        try:
+            replace_file(file, content, sync="none")
+        except OSError as error:
+            if error.errno != errno.ENOSPC or not self._stage_reserved(file, problem.id):
+                raise
+            replace_file(file, content, sync="none")
+
+    def _stage_reserved(self, file: Path, problem_id: str) -> bool:
+        """Give the next write of `file` a reserved inode and block, if one is left."""
+        first = 0 if problem_id.startswith(OF_DISK) else _ONLY_FOR_DISKS
+        for reserved in self._reserved()[first:]:
+            with suppress(FileNotFoundError):  # it is used up, maybe by another process
+                reserved.rename(staged_file(file))
+                return True
+        return False
+
+    def reserve_room(self) -> None:
+        """Create the missing files that let problems be reported in a full run directory."""
+        try:
+            self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for file in self._reserved():
+                if not file.exists():
+                    replace_file(file, bytes(_RESERVED_BYTES), sync="none")
+        except OSError as error:
+            _log.warning("cannot reserve room for problems", reason=str(error))
+
+    def _reserved(self) -> list[Path]:
+        return [self._directory / f"reserved-{number}" for number in range(_RESERVED_FILES)]
 
     def end(self, problem_id: str) -> None:
         """Remove a problem. Idempotent."""

@@ -221,6 +221,8 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
             that is published on one address.
         canary: its canary, until that has ended.
         scaling: set if it has `x-shoal-scale`.
+        next_run: when a cron job starts next; not set during a run.
+        run_started: when the run of a cron job started, while it is in progress.
     """
 
     name: str
@@ -235,6 +237,8 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     down: bool = False
     canary: CanaryStatus | None = None
     scaling: ScalingStatus | None = None
+    next_run: datetime | None = None
+    run_started: datetime | None = None
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):

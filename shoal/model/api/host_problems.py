@@ -38,6 +38,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
         title: what is wrong. It does not name the node, because readers add that.
         reason: the cause and its effects, in sentences.
         since: set by the first report.
+        file_system: the mount point of a disk that is full.
     """
 
     id: str
@@ -47,3 +48,4 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     reason: str
     remedies: tuple[Remedy, ...] = ()
     since: datetime | None = None
+    file_system: str = ""

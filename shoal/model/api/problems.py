@@ -27,7 +27,9 @@ class ProblemKind(StrEnum):
     QUORUM_LOST = "quorum-lost"
     """The store does not answer for 3 s. Everything else is then the last known state."""
     HOST_LOST = "host-lost"
-    """A node's agent has lost its session."""
+    """A node's agent has lost its session, or is refused because [the store has returned to an
+    earlier state](docs/guides/disaster-recovery.md#the-only-manager-returns-to-a-snapshot).
+    """
     VOLUME_UNAVAILABLE = "volume-unavailable"
     """No current copy of a replicated volume is up, or its primary cannot mount it."""
     NODE_UNREACHABLE = "node-unreachable"
@@ -38,8 +40,8 @@ class ProblemKind(StrEnum):
     STORE_FILLING = "store-filling"
     """The managers' store is 80% full."""
     DISK_FILLING = "disk-filling"
-    """The state directory's disk has used 90% of its bytes or inodes, or a task exits with "no
-    space left".
+    """The file system of the state or run directory has used 90% of its bytes or inodes, or a
+    task exits with "no space left".
     """
     REGISTRY_LOGIN = "registry-login"
     """A pull fails for lack of a valid login."""
@@ -74,7 +76,9 @@ class ProblemKind(StrEnum):
     ROLLOUT_STUCK = "rollout-stuck"
     """A rollout is paused, or its task does not run and reports no error."""
     BELOW_REPLICAS = "below-replicas"
-    """A task does not run and reports no error."""
+    """A task does not run and reports no error. As a warning: a [cron
+    job's](docs/reference/services.md#cron-schedules) run has lasted for two periods.
+    """
     ROLLED_BACK = "rolled-back"
     """An update or canary was rolled back within the last day."""
     CANARY_HELD = "canary-held"
@@ -98,7 +102,9 @@ class ProblemKind(StrEnum):
     is misconfigured](docs/reference/problems.md#routes).
     """
     CERTIFICATE = "certificate"
-    """An order fails, or a certificate that nobody renews expires within 30 days."""
+    """An order fails, or a certificate that nobody renews expires within 30 days or has
+    expired.
+    """
     QUORUM_AT_RISK = "quorum-at-risk"
     """There are two managers."""
     BACKUP_OVERDUE = "backup-overdue"
@@ -128,6 +134,8 @@ SHUTDOWN = "shutdown/"
 """With a node's ID, the ID of the notice that it is shutting down or rebooting."""
 ON_ONE_NODE = "one-node/"
 """With a service's name, the ID of the problem that all its replicas share a node."""
+OF_CRON_RUN = "cron-run/"
+"""With a job's name, the ID of the problem that one of its runs blocks the later ones."""
 OF_UPDATE = "scheduled-update/"
 """With an app's name, the ID of the problem that its scheduled update has failed."""
 OF_GIT = "git/"

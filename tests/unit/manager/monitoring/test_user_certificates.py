@@ -36,7 +36,8 @@ def problems(stored: User, day: float):
     [
         (365, 334, False),
         (365, 336, True),
-        (365, 366, False),
+        (365, 366, True),
+        (1, 2, False),
         (20, 1, False),
         (20, 16, True),
         (1, 0.9, False),
@@ -44,6 +45,15 @@ def problems(stored: User, day: float):
 )
 def test_warning_comes_near_the_end_of_a_lasting_certificate(days, day, warns) -> None:
     assert bool(problems(user(days), day)) is warns
+
+
+@pytest.mark.parametrize("more", [{}, {"kind": AppUser, "apps": ("shop",), "is_token": True}])
+def test_warning_becomes_an_error_with_the_same_advice_once_the_certificate_expires(more):
+    (before,), (after,) = (problems(user(90, **more), day) for day in (89, 91))
+    assert (after.id, after.actions) == (before.id, before.actions)
+    assert after.severity == "error", "channels are notified of a warning that gets worse"
+    assert after.title.endswith("has expired")
+    assert after.actions[0].command in after.reason, "an alert has no actions"
 
 
 def test_token_gets_its_own_advice_and_a_git_job_none() -> None:

@@ -308,3 +308,14 @@ def test_services_that_await_a_rebooting_node_are_an_outage_after_2_minutes() ->
     assert (late.id, late.severity, is_alerted(late)) == ("host/n2", "critical", True)
     assert late.title == "Node host-n2 has not returned from its shutdown"
     assert "nothing to do" in problems(node, record, now=500)[0].reason
+
+
+def test_certificate_without_a_route_keeps_its_problem_when_it_expires_after_another() -> None:
+    expired = [
+        CertificateStatus(
+            name=name, state=CertificateState.EXPIRED, source=Source.OWN, not_after=at(end)
+        )
+        for name, end in (("*.a.test", -9 * DAY), ("*.b.test", 0))
+    ]
+    found = problems(certificates=expired)
+    assert [problem.id for problem in found] == ["certificate/*.a.test", "certificate/*.b.test"]

@@ -67,6 +67,8 @@ export interface ServiceStatus {
   Down?: boolean;
   Canary?: CanaryStatus | null;
   Scaling?: ScalingStatus | null;
+  NextRun?: string | null;
+  RunStarted?: string | null;
 }
 
 export interface CanaryStatus {

@@ -1,0 +1,66 @@
+"""Warns of a cron job whose run does not end. Runs never overlap, so it blocks later ones."""
+
+from collections.abc import Container, Iterator
+from datetime import datetime, timedelta
+from itertools import islice, takewhile
+from shlex import quote
+
+from msgspec.structs import replace
+
+from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.wording import sentences
+from manager.orchestration.orchestrator.cron_jobs import due_times, run_start
+from manager.view import View
+from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity
+from shoal.model.defaults import is_periodic, job_schedule
+from shoal.model.formats.wording import utc_text
+
+_SHORTEST = timedelta(seconds=30)
+"""On a busy node, the start of a task can take several periods of a very frequent job."""
+_MOST_COUNTED = 100
+
+
+def blocked_cron_jobs(view: View, now: datetime, troubled: Container[str]) -> Iterator[Problem]:
+    """Yield a warning for each job without another problem whose run has lasted two periods."""
+    for service in view.services():
+        if not is_periodic(service.spec) or service.spec.name in troubled:
+            continue
+        if (start := run_start(view, service)) is None or now - start < _SHORTEST:
+            continue
+        due = due_times(job_schedule(service.spec), start)
+        skipped = list(islice(takewhile(lambda time: time <= now, due), _MOST_COUNTED))
+        if _has_lasted_two_periods(skipped, now - start):
+            yield _problem(service.spec.name, start, skipped)
+
+
+def _has_lasted_two_periods(skipped: list[datetime], duration: timedelta) -> bool:
+    """A run that was started by hand can pass two scheduled times in just over one period."""
+    match skipped:
+        case [first, second]:
+            return duration >= 2 * (second - first)
+        case _:
+            return len(skipped) > 2
+
+
+def _problem(name: str, start: datetime, skipped: list[datetime]) -> Problem:
+    count = f"at least {_MOST_COUNTED}" if len(skipped) == _MOST_COUNTED else len(skipped)
+    actions = ServiceActions([name])
+    end = replace(
+        actions.restart(),
+        label="If it hangs, end the run and start a new one",
+        command=f"docker service update --detach --force {quote(name)}",
+    )
+    return Problem(
+        id=OF_CRON_RUN + name,
+        kind=ProblemKind.BELOW_REPLICAS,
+        severity=Severity.WARNING,
+        title=f"Cron job {name} skips its runs: an earlier run has not ended",
+        reason=sentences(
+            f"That run started at {utc_text(start)}",
+            f"Runs never overlap, so {count} runs were skipped since then",
+            "To limit a run's duration, start its command with `timeout SECONDS`",
+        ),
+        since=skipped[0],
+        services=(name,),
+        actions=(actions.logs(), end),
+    )
