@@ -10,8 +10,6 @@ from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.earlier_state import check_not_refused
-from shoal.cli.client.host_info import swarm_state
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
@@ -20,13 +18,7 @@ from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import NO_QUORUM, ON_ONE_NODE, Problem, ProblemKind, Severity
 from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
 from shoal.model.apps.names import service_name
-from shoal.model.errors import (
-    ClusterError,
-    ErrorCode,
-    InvalidArgument,
-    NotFound,
-    PermissionDenied,
-)
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.json_names import FullJSON
 
 _AT_REST = ("running", "completed", "scheduled")
@@ -58,8 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _show(client: Client, arguments: argparse.Namespace) -> int:
-    problems = await _problems(client)
-    apps = list[AppStatus]()
+    problems, apps = await client.get(PROBLEMS.path(), list[Problem]), list[AppStatus]()
     has_quorum = all(problem.id != NO_QUORUM for problem in problems)
     is_named = bool(arguments.target or app_flag(arguments))
     if has_quorum and is_named:
@@ -89,16 +80,6 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     if status.node_dependencies is not None:
         print_dependencies(status.node_dependencies, problems, has_apps=bool(apps))
     return int(status.down)
-
-
-async def _problems(client: Client) -> list[Problem]:
-    """Return the cluster's problems. A worker knows only why the managers refuse it."""
-    try:
-        return await client.get(PROBLEMS.path(), list[Problem])
-    except ClusterError as error:
-        if error.code == ErrorCode.NOT_A_MANAGER:
-            check_not_refused(await swarm_state(client))
-        raise
 
 
 def print_dependencies(

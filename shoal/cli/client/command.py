@@ -18,6 +18,7 @@ from tempfile import TemporaryDirectory
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.dial_stdio import open_socket
+from shoal.cli.client.earlier_state import check_not_refused
 from shoal.cli.client.endpoint import (
     Endpoint,
     SshEndpoint,
@@ -25,6 +26,7 @@ from shoal.cli.client.endpoint import (
     UnixEndpoint,
 )
 from shoal.cli.client.failover import connect_to_manager
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.relay import relay
 from shoal.cli.client.revocation import check_not_revoked
 from shoal.cli.client.saved_clusters import SavedCluster
@@ -33,7 +35,7 @@ from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import ErrorCode, FailedPrecondition, Unavailable
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
@@ -79,10 +81,20 @@ def run_with_client(
     async def main() -> int:
         async with connect_as_asked(arguments, uses_default=uses_default_cluster) as client:
             if needs_manager:
-                await check_version(client)
+                await _check_manager(client)
             return await verb(client, arguments)
 
     return run_command(main)
+
+
+async def _check_manager(client: Client) -> None:
+    """Check the manager's version. On a worker, say so if the managers refuse that node."""
+    try:
+        await check_version(client)
+    except Unavailable as error:
+        if error.code == ErrorCode.NOT_A_MANAGER:
+            check_not_refused(await swarm_state(client))
+        raise
 
 
 def run_command(command: Callable[[], Awaitable[int]]) -> int:
