@@ -83,6 +83,7 @@ from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.recreation import Recreation, RecreationProgress
 from shoal.model.releases import ClusterFormat
+from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
@@ -214,6 +215,7 @@ KINDS = (
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
     Kind(NodeWrittenVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeHistories, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMachine, Owner.NODE, Lifetime.OWNER),
     Kind(NodeShutdown, Owner.NODE, Lifetime.OWNER),
@@ -223,6 +225,7 @@ KINDS = (
     Kind(DiscardedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<uid>
     Kind(HostMountVolume, Owner.VOLUME, Lifetime.CUSTOM),
     Kind(ReplicatedVolume, Owner.VOLUME, Lifetime.CUSTOM),
+    Kind(ChosenCopy, Owner.VOLUME, Lifetime.CUSTOM),
     Kind(VolumeRequest, Owner.VOLUME, Lifetime.CUSTOM),
     Kind(VolumeClaim, Owner.VOLUME, Lifetime.CUSTOM),  # <service name>/<slot>.<volume>
     Kind(VolumeBackupRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>

@@ -359,6 +359,7 @@ class VolumeReport(_message.Message):
     DETAILS_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
     WRITTEN_FIELD_NUMBER: _builtins.int
+    HISTORIES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def local(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """On its own disk."""
@@ -377,6 +378,10 @@ class VolumeReport(_message.Message):
     def written(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The anonymous volumes that its tasks have written to. Since version 0.5."""
 
+    @_builtins.property
+    def histories(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.CopyHistory]:
+        """Since version 0.6."""
+
     def __init__(
         self,
         *,
@@ -385,10 +390,11 @@ class VolumeReport(_message.Message):
         details: Global___VolumeDetails | None = ...,
         replication: _types_pb2.ReplicationReport | None = ...,
         written: _abc.Iterable[_builtins.str] | None = ...,
+        histories: _abc.Iterable[_types_pb2.CopyHistory] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "replication", b"replication"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "local", b"local", "other", b"other", "replication", b"replication", "written", b"written"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "histories", b"histories", "local", b"local", "other", b"other", "replication", b"replication", "written", b"written"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

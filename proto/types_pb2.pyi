@@ -2224,6 +2224,7 @@ class AssignedReplication(_message.Message):
     ADDRESSES_FIELD_NUMBER: _builtins.int
     DOWN_FIELD_NUMBER: _builtins.int
     UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    HISTORIES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___VolumeRecord]: ...
     @_builtins.property
@@ -2234,6 +2235,8 @@ class AssignedReplication(_message.Message):
     def down(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def unconfirmed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def histories(self) -> _containers.RepeatedCompositeFieldContainer[Global___AssignedHistory]: ...
     def __init__(
         self,
         *,
@@ -2242,14 +2245,99 @@ class AssignedReplication(_message.Message):
         addresses: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         down: _abc.Iterable[_builtins.str] | None = ...,
         unconfirmed: _abc.Iterable[_builtins.str] | None = ...,
+        histories: _abc.Iterable[Global___AssignedHistory] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "discards", b"discards", "down", b"down", "records", b"records", "unconfirmed", b"unconfirmed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "discards", b"discards", "down", b"down", "histories", b"histories", "records", b"records", "unconfirmed", b"unconfirmed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedReplication: _TypeAlias = AssignedReplication  # noqa: Y015
+
+@_typing.final
+class Generation(_message.Message):
+    """How far the two copies of a replicated volume have come."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPOCH_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    epoch: _builtins.int
+    number: _builtins.int
+    def __init__(
+        self,
+        *,
+        epoch: _builtins.int = ...,
+        number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Generation: _TypeAlias = Generation  # noqa: Y015
+
+@_typing.final
+class AssignedHistory(_message.Message):
+    """A person's last choice of a copy, and whether the node's copy has fallen behind."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    UID_FIELD_NUMBER: _builtins.int
+    CHOSEN_EPOCH_FIELD_NUMBER: _builtins.int
+    MISSED_FIELD_NUMBER: _builtins.int
+    uid: _builtins.str
+    chosen_epoch: _builtins.int
+    @_builtins.property
+    def missed(self) -> Global___Generation: ...
+    def __init__(
+        self,
+        *,
+        uid: _builtins.str = ...,
+        chosen_epoch: _builtins.int = ...,
+        missed: Global___Generation | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["missed", b"missed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen_epoch", b"chosen_epoch", "missed", b"missed", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AssignedHistory: _TypeAlias = AssignedHistory  # noqa: Y015
+
+@_typing.final
+class CopyHistory(_message.Message):
+    """The age of a node's copy, by which the managers notice a return to a snapshot."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    UID_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    MISSED_FIELD_NUMBER: _builtins.int
+    PREFERS_OTHER_FIELD_NUMBER: _builtins.int
+    uid: _builtins.str
+    prefers_other: _builtins.bool
+    @_builtins.property
+    def generation(self) -> Global___Generation: ...
+    @_builtins.property
+    def missed(self) -> Global___Generation: ...
+    def __init__(
+        self,
+        *,
+        uid: _builtins.str = ...,
+        generation: Global___Generation | None = ...,
+        missed: Global___Generation | None = ...,
+        prefers_other: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "missed", b"missed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "missed", b"missed", "prefers_other", b"prefers_other", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CopyHistory: _TypeAlias = CopyHistory  # noqa: Y015
 
 @_typing.final
 class CopyRequest(_message.Message):

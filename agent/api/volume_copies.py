@@ -5,7 +5,16 @@ from typing import TypeVar
 
 from aiohttp import web
 
-from agent.replication.peers import Confirm, Hashes, Peer, PeerRequest, Reserve, Seal, Serve
+from agent.replication.peers import (
+    Confirm,
+    Hashes,
+    Inspect,
+    Peer,
+    PeerRequest,
+    Reserve,
+    Seal,
+    Serve,
+)
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.pki.tls import peer_of_transport
@@ -21,6 +30,11 @@ class VolumeCopyHandlers:
 
     def __init__(self, find: Callable[[NodeID, str], Peer]) -> None:
         self._find = find
+
+    @handles(shoal_routes.COPY_INSPECT)
+    async def inspect(self, call: Call) -> web.StreamResponse:
+        peer, request = await self._read(call, Inspect)
+        return call.json(await peer.inspect(request))
 
     @handles(shoal_routes.COPY_SERVE)
     async def serve(self, call: Call) -> web.StreamResponse:

@@ -175,7 +175,11 @@ class ClusterAgentFactory:
         )
 
     def _volumes(self) -> HostVolumes:
-        return replace(task_volumes.report(self._engine), replication=self.replication.report())
+        return replace(
+            task_volumes.report(self._engine),
+            replication=self.replication.report(),
+            histories=self.replication.histories(),
+        )
 
     def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
         mtu = MESH_MTU if mesh_address(host) else 0

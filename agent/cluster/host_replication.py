@@ -20,6 +20,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import CopyHistory
 from shoal.model.replication.records import AssignedReplication
 from shoal.model.replication.reports import ReplicationReport
 
@@ -101,6 +102,9 @@ class HostReplication:
 
     def report(self) -> ReplicationReport:
         return self._capacity if self._copies is None else self._copies.report()
+
+    def histories(self) -> tuple[CopyHistory, ...]:
+        return () if self._copies is None else self._copies.histories()
 
     def peer(self, caller: NodeID, uid: str) -> "Peer":
         """Return what answers the calls of the node `caller` about a volume."""

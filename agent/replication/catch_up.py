@@ -6,8 +6,15 @@ import structlog
 
 from agent.replication.copy import Copy
 from agent.replication.data_path import CHUNK
-from agent.replication.peers import HASHES_PER_CALL, Confirm, Hashes
-from agent.replication.primary import CALL_SECONDS, ask_to_serve, calling, file_system_size
+from agent.replication.peers import HASHES_PER_CALL, Hashes
+from agent.replication.primary import (
+    CALL_SECONDS,
+    advance,
+    ask_to_serve,
+    calling,
+    file_system_size,
+    forget_mark,
+)
 from shoal.common.aio.concurrent import first_error
 
 _log = structlog.get_logger(__name__)
@@ -27,18 +34,14 @@ async def catch_up(copy: Copy) -> None:
         await copy.local.use_link(serving.server)
     copy.woken.set()
     if not serving.has_mark:
-        await copy.save(mark=copy.env.ids.new())  # no earlier copy may rely on the bitmap now
+        await forget_mark(copy)
         await copy.local.checkpoint()
         await _mark_differences(copy)
     await _send(copy)
     if copy.saved.has_original:  # read the copy back before the original is deleted
         await _mark_differences(copy)
         await _send(copy)
-    saved, size = copy.saved, file_system_size(copy)
-    async with calling(copy) as peer:
-        await peer.confirm(
-            Confirm(uid=copy.uid, attempt=saved.attempt, mark=saved.mark, size=size)
-        )
+    await advance(copy, has_mark=serving.has_mark)
     async with copy.lock:
         await copy.save(join_epoch=copy.record.epoch)
     _log.info("the other copy has caught up", volume=copy.name, compared=not serving.has_mark)
@@ -51,7 +54,7 @@ async def _send(copy: Copy) -> None:
     except BaseException:
         sent, _ = copy.observed.progress or (0, 0)
         if sent >= _WORTH_COMPARING * file_system_size(copy):
-            await copy.save(mark=copy.env.ids.new())
+            await forget_mark(copy)
         raise
 
 

@@ -15,6 +15,7 @@ from agent.replication.saved_state import SavedState, StateStore
 from agent.volumes.replication_interface import VolumeHost
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.replication.history import Generation
 from shoal.model.replication.records import VolumeRecord
 
 
@@ -67,6 +68,8 @@ class Copy:
         woken: set to have the replicator decide again.
         failed_remount: when and why the last growth that needed an unmount has failed.
         progress: percent of the running comparison.
+        missed: the highest generation that the other node or the managers have told of.
+        is_other_served: when this agent last asked, the other copy's server was running.
     """
 
     def __init__(self, saved: SavedState, node: NodeState, env: Environment) -> None:
@@ -84,6 +87,8 @@ class Copy:
         self.is_deleted = False
         self.reverted_epoch: int | None = None
         self.progress = 0
+        self.missed = Generation()
+        self.is_other_served = False
         self.failed_remount: tuple[float, Exception] | None = None
         self._saving = asyncio.Lock()
 

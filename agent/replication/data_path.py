@@ -14,7 +14,7 @@ Implemented by `agent.replication.qemu`, and tested by `tests/contract/test_data
 """
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Final, Protocol
@@ -156,6 +156,12 @@ class LocalCopy(Protocol):
     async def stop_server(self) -> None:
         """Kill the server, and wait until it can write no more."""
 
+    async def forget_key(self) -> None:
+        """Let the server accept no further link. One that is connected goes on.
+
+        So a host that returns to a snapshot of its memory cannot connect again.
+        """
+
     # On the primary
 
     async def use_link(self, server: Endpoint) -> None:
@@ -210,11 +216,12 @@ class LocalCopy(Protocol):
         Raises unless the same link ran from start to end. The bitmap is kept.
         """
 
-    async def checkpoint(self) -> None:
+    async def checkpoint(self, flushed: Callable[[], Awaitable[None]] | None = None) -> None:
         """Flush both images, and clear the bitmap of the writes before that. *Stalls*.
 
         Only while the other copy is complete, or before a comparison. Raises and clears
-        nothing unless the same link ran from start to end.
+        nothing unless the same link ran from start to end. If there is anything to clear,
+        `flushed` is awaited between the two steps, and may prevent the second by raising.
         """
 
     async def grow(self, size: int) -> None:

@@ -14,6 +14,7 @@ from agent.replication.data_path import Observation
 from agent.replication.saved_state import SavedState
 from agent.replication.sizes import is_nearly_full
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import Generation
 from shoal.model.replication.records import Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyRequest
 
@@ -26,6 +27,7 @@ class Step(enum.StrEnum):
     USE_SINK = "go on with one copy"
     STOP_SERVER = "stop serving the copy"
     NOTE_LOST_IMAGE = "note the loss of the image"
+    INSPECT_OTHER = "ask the other copy for its age"
     START_ALONE = "start the volume"
     RESUME = "connect to the other copy"
     """Start with both copies, after a clean stop."""
@@ -75,12 +77,14 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         may_have_users: containers may still use the mount of a killed volume engine.
         is_flushed: the file system was unmounted and flushed under this volume engine.
         is_reverted: at this epoch, the files were copied to a directory.
-        is_silent: the other copy has not answered in time, or has refused to resume.
+        is_silent: the other copy has not answered in time, or has refused a mark.
         is_secondary_down: the managers have no session with its node, or its disk fails.
         should_resign: this node lacks a program, or its disk has just had an I/O error.
         abort_reason: why a conversion has failed at this epoch.
         is_stopping: the machine shuts down, or the node leaves its cluster.
         is_removed: the managers have removed this node, so no request will be answered.
+        missed: the highest generation that the other node or the managers have told of.
+        has_just_started: this agent has found the volume stopped, and not asked the other node.
     """
 
     node: NodeID | None
@@ -99,6 +103,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     abort_reason: str = ""
     is_stopping: bool = False
     is_removed: bool = False
+    missed: Generation = Generation()
+    has_just_started: bool = False
 
     @property
     def record(self) -> VolumeRecord:
@@ -119,6 +125,12 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the volume engine sends its writes to `partner`."""
         is_linked = bool(self.observed.engine) and self.observed.link is not None
         return is_linked and self.partner is not None and self.partner == self.saved.peer
+
+    @property
+    def is_older(self) -> bool:
+        """Rule 9: whether this primary has returned to an earlier state of its disk."""
+        rank, has_data = self.saved.rank, self.record.phase is not Phase.CREATING
+        return self.is_primary and has_data and rank is not None and rank < self.missed
 
     @property
     def hands_over(self) -> bool:
@@ -188,14 +200,14 @@ def _primary_step(facts: Facts) -> Step | None:
         return None
     if seen.engine:
         return Step.SEAL if facts.is_flushed and not _should_run(facts) else None
-    return _start_step(facts)
+    return Step.INSPECT_OTHER if facts.has_just_started else _start_step(facts)
 
 
 def _must_kill(facts: Facts) -> bool:
     if not facts.observed.engine:
         return facts.has_data_path  # what a crashed volume engine has left
     is_stalled_for_good = facts.is_removed and _needs_drop(facts)
-    return facts.observed.fault is not None or is_stalled_for_good
+    return facts.observed.fault is not None or is_stalled_for_good or facts.is_older
 
 
 def _needs_sink(facts: Facts) -> bool:
@@ -219,6 +231,7 @@ def _should_run(facts: Facts) -> bool:
 def _start_step(facts: Facts) -> Step | None:
     saved = facts.saved
     is_ready = saved.is_complete and facts.is_held and not facts.may_have_users
+    is_ready &= not facts.is_older
     if not is_ready or not _should_run(facts) or facts.is_busy(SYNC_JOBS):
         return None
     if facts.partner is None:
@@ -242,7 +255,7 @@ def _primary_work(facts: Facts) -> Job | None:
         return Job.EVICT
     if facts.observed.engine:
         return _work_on_running(facts)
-    if facts.is_stopping or facts.abort_reason:
+    if facts.is_stopping or facts.abort_reason or facts.has_just_started:
         return None
     if phase is Phase.CONVERTING:
         return None if saved.is_complete else Job.CONVERT
@@ -250,6 +263,7 @@ def _primary_work(facts: Facts) -> Job | None:
         return Job.HOLD
     if phase is Phase.REVERTING:
         is_ready = saved.is_complete and not facts.is_busy((Job.DROP_ORIGINAL,))
+        is_ready &= not facts.is_older
         return Job.REVERT if is_ready and not facts.is_reverted else None
     return Job.CREATE if phase is Phase.CREATING and not saved.is_complete else None
 
@@ -293,6 +307,10 @@ def _needs_drop(facts: Facts) -> bool:
 def _request(facts: Facts) -> CopyRequest | None:
     saved, record, seen = facts.saved, facts.record, facts.observed
     epoch = record.epoch
+    if facts.is_older:
+        return CopyRequest(ask=Ask.RESIGN, epoch=epoch)
+    if facts.has_just_started:
+        return None
     if facts.hands_over and not facts.has_data_path:
         return CopyRequest(ask=Ask.HAND_OVER, epoch=epoch, node=record.successor)
     if _resigns(facts) and not seen.engine:
@@ -301,6 +319,12 @@ def _request(facts: Facts) -> CopyRequest | None:
         return CopyRequest(ask=Ask.DROP, epoch=epoch, node=facts.partner)
     if saved.is_joining and facts.is_mirrored:
         return CopyRequest(ask=Ask.JOIN, epoch=epoch, node=saved.peer)
+    return _request_after_work(facts)
+
+
+def _request_after_work(facts: Facts) -> CopyRequest | None:
+    saved, record, seen = facts.saved, facts.record, facts.observed
+    epoch = record.epoch
     if facts.abort_reason:
         return CopyRequest(ask=Ask.ABORT, epoch=epoch, reason=facts.abort_reason)
     if record.phase is Phase.CONVERTING and saved.is_complete and not facts.is_busy(WORK_JOBS):
@@ -376,6 +400,8 @@ def _closed(facts: Facts) -> str:
         return _PHASES[record.phase]
     if not facts.saved.is_complete:
         return "its copy on this node is missing or incomplete"
+    if facts.is_older:
+        return "its copy on this node has returned to an earlier state, such as a VM snapshot"
     if seen.engine and seen.mounted and seen.fault is None:
         return ""
     if _needs_drop(facts):

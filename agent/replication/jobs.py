@@ -25,7 +25,7 @@ _WORK: Mapping[Job, Work] = {
     Job.REVERT: lifecycle.revert,
     Job.DISCARD: lifecycle.discard,
     Job.CATCH_UP: catch_up,
-    Job.CHECKPOINT: lambda copy: copy.local.checkpoint(),
+    Job.CHECKPOINT: primary.checkpoint,
     Job.DROP_ORIGINAL: lifecycle.drop_original,
 }
 

@@ -1,9 +1,11 @@
 """The steps that make and delete a copy, and convert a volume from and to a directory."""
 
 from agent.replication.copy import Copy
+from agent.replication.marks import new_mark
 from agent.replication.primary import wait_for_tasks
 from agent.replication.sizes import size_for_files, whole_chunks
 from shoal.model.errors import Unavailable
+from shoal.model.replication.history import Generation
 from shoal.model.replication.records import Phase
 
 
@@ -24,7 +26,7 @@ async def create(copy: Copy) -> None:
     """Make an empty file system."""
     await copy.save(mark="", is_sealed=False)
     await copy.local.create(whole_chunks(copy.record.size))
-    await copy.save(is_complete=True)
+    await _note_new_image(copy)
 
 
 async def convert(copy: Copy) -> None:
@@ -35,7 +37,12 @@ async def convert(copy: Copy) -> None:
     original = await copy.env.host.hold_directory(copy.name)
     data, files = await copy.env.measure(original)
     await copy.local.create(size_for_files(data, files, copy.record.size), original)
-    await copy.save(is_complete=True)
+    await _note_new_image(copy)
+
+
+async def _note_new_image(copy: Copy) -> None:
+    mark = new_mark(Generation(epoch=copy.record.epoch), copy.env.ids.new())
+    await copy.save(is_complete=True, mark=mark, next_mark="")
 
 
 async def reserve(copy: Copy) -> None:
@@ -45,7 +52,7 @@ async def reserve(copy: Copy) -> None:
 
 async def note_lost_image(copy: Copy) -> None:
     """Forget what was known about an image that is gone, before a blank one replaces it."""
-    await copy.save(is_complete=False, mark="", is_sealed=False)
+    await copy.save(is_complete=False, mark="", next_mark="", is_sealed=False)
 
 
 async def save_first_record(copy: Copy) -> None:

@@ -16,6 +16,7 @@ from agent.replication.secondary import Secondary
 from shoal.common.aio.concurrent import run_all
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import CopyHistory
 from shoal.model.replication.records import AssignedReplication, Discard
 from shoal.model.replication.reports import ReplicationReport
 
@@ -85,6 +86,9 @@ class NodeCopies:
             discarded=self._discarded,
         )
 
+    def histories(self) -> tuple[CopyHistory, ...]:
+        return tuple(replicator.history for replicator in self._replicators.values())
+
     def peer(self, caller: NodeID, uid: str) -> Peer:
         """Return what answers the calls of the node `caller` about a volume."""
         if (replicator := self._replicators.get(uid)) is None:
@@ -148,14 +152,15 @@ class NodeCopies:
 
     def _follow_assigned(self) -> None:
         assigned = self._assigned
+        histories = {history.uid: history for history in assigned.histories}
         for record in assigned.records:
             address = assigned.addresses.get(record.secondary or "", "")
-            if record.uid in self._replicators:
-                self._replicators[record.uid].assign(record, address)
-            elif self._node.id in record.copies and not any(
-                order.applies_to(record) for order in assigned.discards
-            ):
+            is_discarded = any(order.applies_to(record) for order in assigned.discards)
+            is_wanted = self._node.id in record.copies and not is_discarded
+            if is_wanted and record.uid not in self._replicators:
                 self._add(SavedState(record=record, secondary_address=address), is_saved=False)
+            if record.uid in self._replicators:
+                self._replicators[record.uid].assign(record, address, histories.get(record.uid))
         self._discarded = tuple(
             order
             for order in assigned.discards

@@ -7,7 +7,17 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from agent.replication.peers import Confirm, Hashes, PeerRequest, Reserve, Seal, Serve, Serving
+from agent.replication.peers import (
+    Confirm,
+    Hashes,
+    Inspect,
+    Inspection,
+    PeerRequest,
+    Reserve,
+    Seal,
+    Serve,
+    Serving,
+)
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.common.host.config import HostConfig
@@ -45,11 +55,11 @@ class AgentPeer:
         self._node, self._address, self._port, self._identity = node, address, port, identity
         self._name = f"the agent at {address}"
 
+    async def inspect(self, request: Inspect) -> Inspection:
+        return self._decode(await self._call(shoal_routes.COPY_INSPECT, request), Inspection)
+
     async def serve(self, request: Serve) -> Serving:
-        try:
-            serving = self._decode(await self._call(shoal_routes.COPY_SERVE, request), Serving)
-        except InvalidArgument as error:  # HTTP has one status for both
-            raise FailedPrecondition(str(error)) from error
+        serving = self._decode(await self._call(shoal_routes.COPY_SERVE, request), Serving)
         # Behind 1:1 NAT the server listens on another IP address than the one that reaches it.
         return replace(serving, server=replace(serving.server, address=self._address))
 
@@ -68,9 +78,12 @@ class AgentPeer:
     async def _call(self, route: Route, request: PeerRequest) -> Any:
         body = msgspec.json.encode(request)
         client = Client(self._name, self._connect)
-        return await client.fetch_json(
-            Request(route.method, route.path(), [JSON_CONTENT], body)
-        )
+        try:
+            return await client.fetch_json(
+                Request(route.method, route.path(), [JSON_CONTENT], body)
+            )
+        except InvalidArgument as error:  # HTTP has one status for both
+            raise FailedPrecondition(str(error)) from error
 
     def _decode(self, answer: Any, kind: type[T]) -> T:
         try:

@@ -11,6 +11,7 @@ import msgspec
 
 from agent.replication.data_path import CHUNK, MAX_SIZE, Endpoint
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import Generation
 
 HASHES_PER_CALL: Final = 64
 
@@ -32,14 +33,39 @@ class PeerRequest(msgspec.Struct, frozen=True, kw_only=True):
     attempt: Attempt
 
 
+class Inspect(PeerRequest, frozen=True, kw_only=True):
+    """Ask how far the other copy has come, at any epoch. Agents before 0.6 lack this call."""
+
+
+class Inspection(msgspec.Struct, frozen=True, kw_only=True):
+    """The answer to `Inspect`.
+
+    Attributes:
+        generation: None if that is unknown, or the copy is incomplete.
+        is_served: the copy is current, and the server of this or a later attempt still runs.
+    """
+
+    generation: Generation | None = None
+    is_served: bool = False
+
+
 class Serve(PeerRequest, frozen=True, kw_only=True):
     """Begin an attempt: start a server with a new key. Both nodes must be at the same epoch.
 
     A stale copy becomes incomplete. A current one refuses unless it has the primary's `mark`.
+
+    Attributes:
+        next_mark: see `SavedState`; the copy may have either mark.
+        generation: the primary's. A complete copy of a higher one refuses (rule 9).
+        engine: the primary's volume engine. An incomplete copy keeps its mark only for the one
+            that has written to it, because no other bitmap covers those writes.
     """
 
     mark: Mark
     size: Size
+    next_mark: Mark = ""
+    generation: Generation | None = None
+    engine: Mark = ""
 
 
 class Serving(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,10 +89,14 @@ class Reserve(PeerRequest, frozen=True, kw_only=True):
 
 
 class Confirm(PeerRequest, frozen=True, kw_only=True):
-    """The copy has caught up: it is complete, and has the primary's `mark`."""
+    """The copy has every write so far: it is complete, and gets a new `mark`.
+
+    It refuses unless it has that mark already, or the `previous` one.
+    """
 
     mark: Mark
     size: Size
+    previous: Mark | None = None
 
 
 class Seal(PeerRequest, frozen=True, kw_only=True):
@@ -75,6 +105,8 @@ class Seal(PeerRequest, frozen=True, kw_only=True):
 
 class Peer(Protocol):
     """Another node. Raises only `shoal.model.errors`; the caller sets the deadline."""
+
+    async def inspect(self, request: Inspect) -> Inspection: ...
 
     async def serve(self, request: Serve) -> Serving: ...
 

@@ -7,10 +7,21 @@ from collections.abc import AsyncIterator
 import structlog
 
 from agent.replication.copy import Copy
-from agent.replication.peers import Attempt, Peer, Seal, Serve, Serving
+from agent.replication.marks import new_mark
+from agent.replication.peers import (
+    Attempt,
+    Confirm,
+    Inspect,
+    Inspection,
+    Peer,
+    Seal,
+    Serve,
+    Serving,
+)
 from agent.replication.sizes import whole_chunks
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.replication.history import Generation
 
 _log = structlog.get_logger(__name__)
 
@@ -22,6 +33,7 @@ TASK_STOP_SECONDS = 20.0
 """How long the leader gets to stop a volume's tasks, before this node stops its containers."""
 
 _POLL_SECONDS = 0.2
+_CHECKPOINT_CALL_SECONDS = 10.0  # an unmount waits for it
 
 
 @contextlib.asynccontextmanager
@@ -47,17 +59,85 @@ async def ask_to_serve(copy: Copy, seconds: float) -> Serving:
     """Begin a new attempt, with a new key (rule 5)."""
     attempt = Attempt(epoch=copy.record.epoch, number=copy.saved.attempt.number + 1)
     await copy.save(attempt=attempt, peer=copy.record.secondary)
-    size = file_system_size(copy)
+    request = Serve(
+        uid=copy.uid,
+        attempt=attempt,
+        mark=copy.saved.mark,
+        size=file_system_size(copy),
+        next_mark=copy.saved.next_mark,
+        generation=copy.saved.rank,
+        engine=copy.observed.engine,
+    )
+    try:
+        async with calling(copy, seconds) as peer:
+            return await peer.serve(request)
+    except FailedPrecondition:
+        await inspect_other(copy)
+        raise
+
+
+async def inspect_other(copy: Copy) -> None:
+    """Rule 9: learn whether the other copy is newer. Else only the managers know."""
+    request = Inspect(uid=copy.uid, attempt=copy.saved.attempt)
+    try:
+        async with calling(copy, SHORT_CALL_SECONDS) as peer:
+            found = await _inspect_until_answered(peer, request)
+    except ClusterError as error:
+        _log.info("the other copy's age is unknown", volume=copy.name, reason=str(error))
+        return
+    copy.missed = max(copy.missed, found.generation or copy.missed)
+    copy.is_other_served = found.is_served
+
+
+async def _inspect_until_answered(peer: Peer, request: Inspect) -> Inspection:
+    while True:
+        try:
+            return await peer.inspect(request)
+        except Unavailable:  # after a boot, the network may not be ready
+            await asyncio.sleep(_POLL_SECONDS)
+
+
+async def forget_mark(copy: Copy) -> None:
+    """Take a mark that no other copy has, so that none relies on the bitmap."""
+    mark = new_mark(copy.saved.sent_generation, copy.env.ids.new())
+    await copy.save(mark=mark, next_mark="")
+
+
+async def advance(copy: Copy, seconds: float = CALL_SECONDS, *, has_mark: bool = True) -> None:
+    """Give both copies the mark of the next generation, after a flush of both.
+
+    A snapshot of the other copy that has this mark therefore has all writes before the flush.
+    An unanswered mark is first repeated: it is no proof of the writes since.
+    """
+    if copy.saved.next_mark:
+        await _confirm(copy, copy.saved.mark, seconds)
+    last = copy.saved.generation or Generation()
+    generation = Generation(epoch=max(last.epoch, copy.record.epoch), number=last.number + 1)
+    await copy.save(next_mark=new_mark(generation, copy.env.ids.new()))
+    await _confirm(copy, copy.saved.mark if has_mark else "", seconds)
+
+
+async def _confirm(copy: Copy, previous: str, seconds: float) -> None:
+    mark, attempt, size = copy.saved.next_mark, copy.saved.attempt, file_system_size(copy)
     async with calling(copy, seconds) as peer:
-        request = Serve(uid=copy.uid, attempt=attempt, mark=copy.saved.mark, size=size)
-        return await peer.serve(request)
+        await peer.confirm(
+            Confirm(uid=copy.uid, attempt=attempt, mark=mark, size=size, previous=previous)
+        )
+    await copy.save(mark=mark, next_mark="")
+
+
+async def checkpoint(copy: Copy) -> None:
+    """Clear the bitmap of what both copies have, once a new mark stands for those writes."""
+    await copy.local.checkpoint(lambda: advance(copy, _CHECKPOINT_CALL_SECONDS))
+    if copy.saved.generation is None:  # the mark is from before 0.6
+        await advance(copy)
 
 
 async def start_alone(copy: Copy) -> None:
     """Start the volume engine with one copy."""
-    saved = copy.saved
-    mark = saved.mark if saved.is_sealed else copy.env.ids.new()
-    await copy.save(mark=mark, has_led=True, is_sealed=False)
+    if not copy.saved.is_sealed:
+        await forget_mark(copy)
+    await copy.save(has_led=True, is_sealed=False)
     await copy.local.use_sink()
     await _start_engine(copy)
 
@@ -68,6 +148,9 @@ async def resume(copy: Copy) -> None:
     if not serving.has_mark:
         raise FailedPrecondition("the copies may differ")
     await copy.local.use_link(serving.server)
+    await advance(
+        copy, SHORT_CALL_SECONDS
+    )  # a snapshot of the sealed image is older from now on
     await copy.save(has_led=True, is_sealed=False)
     await _start_engine(copy)
 
@@ -116,9 +199,10 @@ async def seal(copy: Copy, *, is_mirrored: bool) -> None:
     await copy.local.kill()
     if not is_mirrored:
         return
-    await copy.save(is_sealed=True, has_led=False)
     try:
+        await advance(copy, SHORT_CALL_SECONDS)  # the bitmap is gone
+        await copy.save(is_sealed=True, has_led=False)
         async with calling(copy, SHORT_CALL_SECONDS) as peer:
             await peer.seal(Seal(uid=copy.uid, attempt=copy.saved.attempt))
-    except ClusterError as error:  # if it takes over, it will compare the images
+    except ClusterError as error:  # the images may have to be compared
         _log.warning("clean stop not noted on the copy", volume=copy.name, reason=str(error))

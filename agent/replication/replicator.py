@@ -29,7 +29,7 @@ from agent.replication.growth import grow
 from agent.replication.jobs import Jobs
 from agent.replication.link_watch import LinkWatch
 from agent.replication.process_watch import ProcessWatch
-from agent.replication.reporting import describe
+from agent.replication.reporting import describe, describe_history
 from shoal.common.aio.background_loops import outcome_of
 from shoal.common.aio.waiting import wait_for_event
 from shoal.model.errors import (
@@ -39,6 +39,7 @@ from shoal.model.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from shoal.model.replication.history import AssignedHistory, CopyHistory
 from shoal.model.replication.records import Discard, VolumeRecord
 from shoal.model.replication.reports import CopyReport
 
@@ -56,12 +57,14 @@ _OBSERVE = "inspect the volume"
 
 
 class Replicator:
-    """Follows one volume's record. `report` is what the managers should know now."""
+    """Follows one volume's record. `report` and `history` are for the managers."""
 
     def __init__(self, copy: Copy, *, is_saved: bool) -> None:
         self.copy = copy
         self.report = CopyReport(record=copy.record)
-        self._is_saved = is_saved
+        self.history = CopyHistory(uid=copy.uid, generation=copy.saved.generation)
+        self._is_saved = self._has_just_started = is_saved
+        self._chosen_epoch = copy.saved.chosen_epoch
         self._record, self._address = copy.record, copy.saved.secondary_address
         self._discard = copy.saved.discard
         self._group = asyncio.TaskGroup()
@@ -80,10 +83,20 @@ class Replicator:
         is_complete = self.copy.saved.is_complete and self.copy.observed.reserved > 0
         self.report = replace(self.report, is_complete=is_complete)
 
-    def assign(self, record: VolumeRecord, address: str) -> None:
-        """Take a record from the managers, and the IP address of its secondary."""
+    def assign(
+        self, record: VolumeRecord, address: str, history: AssignedHistory | None
+    ) -> None:
+        """Take a record from the managers, and the IP address of its secondary.
+
+        A manager before 0.6 does not say whether a person has chosen the primary, so any may
+        have been.
+        """
         if record.epoch >= self._record.epoch and self._discard is None:
             self._record, self._address = record, address
+            history = history or AssignedHistory(uid=record.uid, chosen_epoch=record.epoch)
+            if record.primary == self.copy.node.id:
+                self._chosen_epoch = max(self._chosen_epoch, history.chosen_epoch)
+                self.copy.missed = max(self.copy.missed, history.missed or self.copy.missed)
             self.copy.woken.set()
 
     def discard(self, order: Discard) -> bool:
@@ -149,7 +162,7 @@ class Replicator:
         self._note_outcome(_SAVE, failure := await outcome_of(self._save_orders))
         self._note_outcome(_OBSERVE, blind := await outcome_of(self._observe))
         if blind is not None or not self._is_saved:
-            self._publish(replace(self.report, error=self._failures.text))
+            self._publish(replace(self.report, error=self._failures.text), self.history)
             return TICK_SECONDS
         facts = self._facts()
         plan = self.copy.env.decide(facts)
@@ -159,7 +172,10 @@ class Replicator:
         error = self._failures.text or self._faults.text
         if plan.closed:
             self.copy.close(error if error and facts.is_primary else plan.closed)
-        self._publish(describe(facts, plan, self.report, self.copy.progress, error))
+        self._publish(
+            describe(facts, plan, self.report, self.copy.progress, error),
+            describe_history(facts, is_other_served=self.copy.is_other_served),
+        )
         tick = TICK_SECONDS if facts.is_primary or failure else SECONDARY_TICK_SECONDS
         return min([tick, *await self._carry_out(plan, facts)])
 
@@ -182,13 +198,16 @@ class Replicator:
             await lifecycle.save_first_record(self.copy)
             self._is_saved = True
         saved = self.copy.saved
-        record, address, discard = orders = (self._record, self._address, self._discard)
-        if orders == (saved.record, saved.secondary_address, saved.discard):
+        orders = (self._record, self._address, self._discard, self._chosen_epoch)
+        record, address, discard, chosen = orders
+        if orders == (saved.record, saved.secondary_address, saved.discard, saved.chosen_epoch):
             return
         if (record.primary, record.secondary) != (saved.record.primary, saved.record.secondary):
             self._jobs.cancel(*SYNC_JOBS)
             self._faults = Faults()
-        await self.copy.save(record=record, secondary_address=address, discard=discard)
+        await self.copy.save(
+            record=record, secondary_address=address, discard=discard, chosen_epoch=chosen
+        )
         self._is_refused, self._abort_reason = False, ""
         self._failures.reset()
         _log.info(
@@ -204,13 +223,15 @@ class Replicator:
         if self._had_engine and not seen.engine:
             self.copy.may_have_users = self.copy.is_held
         self._had_engine = bool(seen.engine)
+        if seen.engine or self.copy.node.id not in (None, self.copy.record.primary):
+            self._has_just_started = self.copy.is_other_served = False
         self._processes.follow(self._group)
         self._watch.follow(self._group, is_catching_up=Job.CATCH_UP in self._jobs.running)
 
     def _facts(self) -> Facts:
         copy, node = self.copy, self.copy.node
         cannot_resume = self._failures.seconds_failing(Step.RESUME) >= RESUME_SECONDS
-        is_unanswered = not copy.observed.engine and (self._is_refused or cannot_resume)
+        is_unanswered = self._is_refused or (cannot_resume and not copy.observed.engine)
         saved = copy.saved
         if self._record.primary != node.id == saved.record.primary:
             saved = replace(saved, record=self._record)  # a failed disk must not delay a fence
@@ -231,11 +252,15 @@ class Replicator:
             abort_reason=self._abort_reason,
             is_stopping=node.is_stopping,
             is_removed=node.is_removed,
+            missed=copy.missed,
+            has_just_started=self._has_just_started,
         )
 
-    def _publish(self, report: CopyReport) -> None:
-        if report != self.report:
-            self.report = report
+    def _publish(self, report: CopyReport, history: CopyHistory) -> None:
+        if history.missed and not self.history.missed:
+            _log.error("the copy has returned to an earlier state", volume=self.copy.name)
+        if (report, history) != (self.report, self.history):
+            self.report, self.history = report, history
             self.copy.node.changed()
 
     # -- steps
@@ -248,6 +273,7 @@ class Replicator:
             Step.USE_SINK: self._use_sink,
             Step.STOP_SERVER: copy.local.stop_server,
             Step.NOTE_LOST_IMAGE: partial(lifecycle.note_lost_image, copy),
+            Step.INSPECT_OTHER: self._inspect_other,
             Step.START_ALONE: partial(primary.start_alone, copy),
             Step.RESUME: partial(primary.resume, copy),
             Step.SEAL: partial(
@@ -264,6 +290,11 @@ class Replicator:
         self._jobs.cancel(*PRIMARY_JOBS)
         self._watch.stop()
         await self.copy.local.kill()
+
+    async def _inspect_other(self) -> None:
+        if self.copy.record.secondary not in self.copy.node.down:
+            await primary.inspect_other(self.copy)
+        self._has_just_started = False
 
     async def _use_sink(self) -> None:
         self._jobs.cancel(*SYNC_JOBS)
@@ -298,7 +329,7 @@ class Replicator:
         )
         is_temporary = isinstance(error, Unavailable | Conflict) or step in SYNC_JOBS
         self._failures.add(step, reason, is_temporary=is_temporary)
-        if step == Step.RESUME and isinstance(error, FailedPrecondition):
+        if step in (Step.RESUME, Job.CHECKPOINT) and isinstance(error, FailedPrecondition):
             self._is_refused = True
         if step in (Job.CONVERT, Job.REVERT) and not is_temporary:
             self._abort_reason = reason

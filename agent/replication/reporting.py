@@ -1,6 +1,7 @@
 """Describes a copy for the managers, who store every change. Pure."""
 
 from agent.replication.decider import Facts, Job, Plan, Step
+from shoal.model.replication.history import CopyHistory
 from shoal.model.replication.records import Phase
 from shoal.model.replication.reports import Ask, CopyReport, CopyState
 
@@ -23,6 +24,15 @@ def describe(
         used_bytes=steady(last.used_bytes, used, facts.record.size // _USAGE_STEPS),
         progress=100 * done // max(total, 1) // _PROGRESS_STEP * _PROGRESS_STEP,
         error=error,
+    )
+
+
+def describe_history(facts: Facts, *, is_other_served: bool) -> CopyHistory:
+    return CopyHistory(
+        uid=facts.record.uid,
+        generation=facts.saved.generation,
+        missed=facts.missed if facts.is_older else None,
+        prefers_other=is_other_served and facts.is_primary,
     )
 
 

@@ -4,8 +4,10 @@ from typing import Protocol
 
 import msgspec
 
+from agent.replication.marks import generation_of
 from agent.replication.peers import Attempt
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import Generation
 from shoal.model.replication.records import Discard, VolumeRecord
 
 
@@ -19,8 +21,11 @@ class SavedState(msgspec.Struct, frozen=True, kw_only=True):
         has_name: this volume, and no other of the same name, holds the name on this node.
         has_original: a directory may be set aside, from a conversion in either direction.
         is_complete: the image holds a whole file system.
-        mark: random. A secondary with its primary's mark differs from it only in the blocks
+        mark: see `marks`. A secondary with its primary's mark differs from it only in blocks
             that the primary's bitmap has noted, so it needs no comparison.
+        next_mark: what this primary has sent to replace `mark`, without an answer so far.
+        chosen_epoch: as the primary, this copy outranks the generations of earlier epochs.
+        engine: the primary's volume engine in `attempt`, on the secondary.
         has_led: this node ran the volume engine under `mark` and did not stop cleanly, so the
             mark says nothing about its image to another primary.
         is_sealed: nothing was written since a clean stop, which left both images equal. Only
@@ -37,6 +42,9 @@ class SavedState(msgspec.Struct, frozen=True, kw_only=True):
     has_original: bool = False
     is_complete: bool = False
     mark: str = ""
+    next_mark: str = ""
+    chosen_epoch: int = 0
+    engine: str = ""
     has_led: bool = False
     is_sealed: bool = False
     peer: NodeID | None = None
@@ -47,6 +55,21 @@ class SavedState(msgspec.Struct, frozen=True, kw_only=True):
     def is_joining(self) -> bool:
         """Whether the leader may still carry out a request to add `peer`."""
         return self.join_epoch is not None and self.join_epoch >= self.record.epoch
+
+    @property
+    def generation(self) -> Generation | None:
+        return generation_of(self.mark)
+
+    @property
+    def sent_generation(self) -> Generation | None:
+        """The highest generation that this node may have given to the other copy."""
+        return generation_of(self.next_mark) or self.generation
+
+    @property
+    def rank(self) -> Generation | None:
+        """The highest generation that this primary may overwrite; None if that is unknown."""
+        sent = self.sent_generation
+        return sent and max(sent, Generation(epoch=self.chosen_epoch))
 
 
 class StateStore(Protocol):

@@ -13,12 +13,15 @@ from agent.replication.lifecycle import note_lost_image
 from agent.replication.peers import (
     Confirm,
     Hashes,
+    Inspect,
+    Inspection,
     PeerRequest,
     Reserve,
     Seal,
     Serve,
     Serving,
 )
+from agent.replication.saved_state import SavedState
 from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
@@ -36,13 +39,30 @@ class Secondary:
         self._copy = copy
         self._caller = caller
 
+    async def inspect(self, request: Inspect) -> Inspection:
+        copy = self._copy
+        async with self._answering():
+            if self._caller not in copy.record.copies:
+                raise PermissionDenied(f"node {self._caller} has no copy of {copy.name}")
+            seen = await copy.local.observe()
+            saved = copy.saved
+            if not saved.is_complete or not seen.reserved:
+                return Inspection()
+            is_served = seen.server is not None and saved.attempt >= request.attempt
+            return Inspection(
+                generation=saved.generation,
+                is_served=is_served and copy.node.id in copy.record.current,
+            )
+
     async def serve(self, request: Serve) -> Serving:
         copy = self._copy
         async with self._answering(), copy.lock:
             await self._check_new_attempt(request)
             saved, is_current = copy.saved, copy.node.id in copy.record.current
-            has_mark = bool(saved.mark) and saved.mark == request.mark and not saved.has_led
-            if is_current and not (has_mark and saved.is_complete):
+            if _is_newer(saved, request):
+                raise FailedPrecondition("the other copy is newer, and is not overwritten")
+            mark = _shared_mark(saved, request)
+            if is_current and not (mark and saved.is_complete):
                 raise FailedPrecondition("the copies may differ")
             await copy.local.stop_server()
             await copy.local.reserve(request.size)
@@ -50,11 +70,14 @@ class Secondary:
                 attempt=request.attempt,
                 peer=self._caller,
                 is_complete=is_current,
-                mark=saved.mark if has_mark else "",
+                mark=mark,
+                next_mark="",
+                engine=request.engine,
                 has_led=False,
                 is_sealed=False,
             )
-            return Serving(server=await copy.local.serve(copy.env.address()), has_mark=has_mark)
+            server = await copy.local.serve(copy.env.address())
+            return Serving(server=server, has_mark=bool(mark))
 
     async def hashes(self, request: Hashes) -> list[bytes]:
         async with self._answering():
@@ -69,7 +92,13 @@ class Secondary:
     async def confirm(self, request: Confirm) -> None:
         async with self._answering(), self._copy.lock:
             await self._check_image(request)
+            if request.previous is not None and self._copy.saved.mark not in (
+                request.previous,
+                request.mark,
+            ):
+                raise FailedPrecondition("the copies may differ")
             await self._copy.local.reserve(request.size)
+            await self._copy.local.forget_key()
             await self._copy.save(is_complete=True, mark=request.mark)
 
     async def seal(self, request: Seal) -> None:
@@ -121,3 +150,18 @@ class Secondary:
             raise Unavailable("the other copy's node is not ready")
         if not seen.reserved:
             await note_lost_image(copy)
+
+
+def _is_newer(saved: SavedState, request: Serve) -> bool:
+    own, theirs = saved.generation, request.generation
+    return saved.is_complete and own is not None and theirs is not None and own > theirs
+
+
+def _shared_mark(saved: SavedState, request: Serve) -> str:
+    """Return the mark by which the primary's bitmap covers all differences, or ""."""
+    if saved.has_led or not (saved.is_complete or saved.engine in ("", request.engine)):
+        return ""
+    shared = (
+        m for m in (saved.mark, saved.next_mark) if m in (request.mark, request.next_mark)
+    )
+    return next(filter(None, shared), "")

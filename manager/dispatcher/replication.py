@@ -7,6 +7,7 @@ saved, so that nothing is formatted, converted or deleted on the word of an old 
 from collections import defaultdict
 from collections.abc import Sequence
 
+from manager.orchestration.replication.older_copies import assigned_history
 from manager.view import View, is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import (
@@ -35,13 +36,16 @@ def assigned_replication(view: View) -> dict[NodeID, AssignedReplication]:
     for copy in view.all_keyed(DiscardedCopy):
         discards[copy.node_id].append(copy.discard)
     return {
-        node: _part(view, records[node], withheld[node], discards[node], sorted(peers[node]))
+        node: _part(
+            view, node, records[node], withheld[node], discards[node], sorted(peers[node])
+        )
         for node in {*peers, *discards}
     }
 
 
 def _part(
     view: View,
+    own: NodeID,
     records: Sequence[VolumeRecord],
     withheld: Sequence[str],
     discards: Sequence[Discard],
@@ -51,6 +55,7 @@ def _part(
     return AssignedReplication(
         records=tuple(records),
         unconfirmed=tuple(withheld),
+        histories=tuple(assigned_history(view, own, record) for record in records),
         discards=tuple(discards),
         addresses={peer: node.addr for peer, node in nodes.items() if node.addr},
         down=tuple(p for p in peers if p not in nodes or nodes[p].state is NodeState.DOWN),

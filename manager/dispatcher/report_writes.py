@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from manager.dispatcher.copy_histories import updated_histories
 from manager.store.codec import RoutesRecord, encode
 from manager.store.keys import describe_key, object_key, routes_key
 from manager.store.kv import Put
@@ -10,6 +11,7 @@ from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport, NodeMeshReport
 from shoal.model.objects import KeyedObject, NodeReport
+from shoal.model.replication.history import NodeHistories
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import MachineReport, NodeMachine
 from shoal.model.validate.mesh import usable_report
@@ -38,6 +40,7 @@ def report_writes(  # noqa: PLR0913 - the parts of one message
         *_description_writes(node, report, routes, shares_images, volumes),
         *_mesh_writes(view, node, mesh),
         *_replication_writes(view, node, volumes),
+        *_history_writes(view, node, volumes),
         *_machine_writes(view, node, session, machine),
     ]
 
@@ -86,6 +89,15 @@ def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -
         id=NodeReplication.id_for(node), report=report, incarnation=incarnation
     )
     return [_put(record)]
+
+
+def _history_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
+    """Return the write that remembers the age of a node's copies, if it has or had any."""
+    known = view.keyed(NodeHistories, node)
+    if volumes is None or volumes.replication is None or not (known or volumes.histories):
+        return []
+    known = known or NodeHistories(id=NodeHistories.id_for(node))
+    return [_put(updated_histories(known, volumes.replication, volumes.histories))]
 
 
 def _machine_writes(

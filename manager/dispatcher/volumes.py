@@ -13,6 +13,7 @@ from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolum
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
+from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import AssignedReplication, DiscardedCopy, ReplicatedVolume
 from shoal.model.task_context import context_of_slot
 from shoal.model.template import expand
@@ -21,7 +22,7 @@ from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, Volume
 
 _VOLUME_RECORDS = (
     *(VolumeClaim, AnonymousVolumes, OutdatedCopy, VolumeHold),
-    *(ReplicatedVolume, DiscardedCopy),
+    *(ReplicatedVolume, DiscardedCopy, NodeHistories, ChosenCopy),
 )
 
 

@@ -6,6 +6,7 @@ from manager.control.lookup import find_node
 from manager.control.replicated_volumes import check_managers
 from manager.orchestration.replication.groups import VolumeGroup, group_of
 from manager.orchestration.replication.nodes import copy_on, why_not_for_copies, why_not_primary
+from manager.orchestration.replication.older_copies import is_older
 from manager.orchestration.replication.rules import has_lost_primary
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
@@ -89,7 +90,8 @@ def plan_promotion(view: View, request: PromoteRequest) -> Plan:
     plan = Plan(node=node.name)
     check_managers(view)
     for volume in group_of(view, named).volumes:
-        if is_confirmed(view, volume) and volume.record.primary == node.id:
+        is_in_use = is_confirmed(view, volume) and volume.record.primary == node.id
+        if is_in_use and not is_older(view, node.id, volume.record):
             plan.effects.append(f"The copy of {volume.name} on {plan.node} is in use already.")
             continue
         _check_promotable(view, volume, node)
@@ -128,6 +130,10 @@ def _loss(view: View, volume: ReplicatedVolume, node: Node) -> str:
     subject = f"The copy of {volume.name} on {node.name}"
     if not is_confirmed(view, volume):
         return f"{subject} may be stale: writes that only the other copy has are lost for good."
+    if is_older(view, node.id, volume.record):
+        return (
+            f"{subject} has returned to an earlier state: all later writes are lost for good."
+        )
     if node.id in volume.record.current:
         return f"{subject} is current."
     since = f" since {utc_text(volume.stale_since)}" if volume.stale_since else ""

@@ -13,6 +13,7 @@ from manager.orchestration.replication.nodes import (
     why_no_second_node,
     why_not_primary,
 )
+from manager.orchestration.replication.older_copies import is_older
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View, is_confirmed
@@ -80,10 +81,13 @@ def promote_command(volume: str, hostname: str) -> str:
 
 
 def promotable_nodes(view: View, status: ReplicatedVolumeStatus) -> list[str]:
-    """Return the names of the other nodes, or while unconfirmed all, with a usable copy."""
-    volume = view.keyed(ReplicatedVolume, status.name)
-    copies = status.copies if status.state is VolumeState.UNCONFIRMED else status.copies[1:]
-    return _complete_copies(view, volume, copies) if volume is not None else []
+    """Return the names of the nodes with a complete copy that is not in use."""
+    if (volume := view.keyed(ReplicatedVolume, status.name)) is None:
+        return []
+    is_open = (
+        status.state is VolumeState.UNCONFIRMED or status.copies[0].state is CopyState.STALE
+    )
+    return _complete_copies(view, volume, status.copies if is_open else status.copies[1:])
 
 
 def _services_by_volume(view: View) -> Mapping[str, tuple[str, ...]]:
@@ -114,10 +118,15 @@ def _status(
         is_busy=bool(pending) or not record.is_usable,
         failure=request.error if request is not None else "",
         copies=copies,
-        current_copies=sum(not is_lost(view.node(node)) for node in record.current),
+        current_copies=len(_current_and_up(copies)),
         size=record.size,
         used=(report.used_bytes or None) if report is not None else None,
     )
+
+
+def _current_and_up(copies: tuple[CopyStatus, ...]) -> list[CopyStatus]:
+    current = (CopyState.PRIMARY, CopyState.CURRENT)
+    return [copy for copy in copies if copy.state in current and not copy.is_down]
 
 
 def _copy(view: View, volume: ReplicatedVolume, node: NodeID) -> CopyStatus:
@@ -125,7 +134,8 @@ def _copy(view: View, volume: ReplicatedVolume, node: NodeID) -> CopyStatus:
     own, primary = (copy_on(view, n, volume.record) for n in (node, record.primary))
     state, percent = CopyState.STALE, None
     if node in record.current:
-        state = CopyState.PRIMARY if node == record.primary else CopyState.CURRENT
+        if not is_older(view, node, record):
+            state = CopyState.PRIMARY if node == record.primary else CopyState.CURRENT
     elif node in record.copies and not is_down and not is_lost(view.node(record.primary)):
         if primary is not None and primary.state is reports.CopyState.SYNCING:
             state, percent = CopyState.SYNCING, primary.progress
@@ -153,7 +163,9 @@ def _state(
         return VolumeState.REMOVING, "its copies are being deleted"
     if not is_confirmed(view, volume):
         return VolumeState.UNCONFIRMED, _why_unconfirmed(view, volume, copies)
-    up = [copy for copy in copies if copy.node in record.current and not copy.is_down]
+    up = _current_and_up(copies)
+    if after_snapshot := _state_after_snapshot(view, volume, copies):
+        return after_snapshot
     if not up and record.phase is not Phase.CREATING:
         return VolumeState.UNAVAILABLE, _why_unavailable(view, volume, copies)
     if copies[0].is_down and up and (why := why_no_failover(view, volume)):
@@ -221,6 +233,44 @@ def _why_unavailable(
             f" to use the stale copy, which loses the writes that {usable[0]} has missed"
         )
     return f"{text}. Bring a node back, or restore the volume from a backup"
+
+
+def _state_after_snapshot(
+    view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]
+) -> tuple[VolumeState, str] | None:
+    """Rule 9: describe a volume of which a copy has returned to an earlier state."""
+    record, up = volume.record, _current_and_up(copies)
+    older = [
+        copy
+        for copy in copies
+        if copy.node in record.copies and is_older(view, NodeID(copy.node), record)
+    ]
+    if not older:
+        return None
+    cause = (
+        f"the disk of {' and '.join(copy.hostname for copy in older)} has returned to an"
+        " earlier state, such as a VM snapshot, and lacks later writes"
+    )
+    if not up:
+        return VolumeState.UNAVAILABLE, f"{cause}. {_choices(view, volume, copies)}"
+    progress = "it takes over" if copies[0] in older else _why_one_copy(view, volume, copies)
+    return VolumeState.ONE_COPY, f"{cause}. {up[0].hostname} has them all; {progress}"
+
+
+def _choices(view: View, volume: ReplicatedVolume, copies: tuple[CopyStatus, ...]) -> str:
+    """Say what a person can do when an older copy leaves no current one up."""
+    choices = []
+    for copy in copies:
+        is_intact = not is_older(view, NodeID(copy.node), volume.record)
+        if copy.is_down and is_intact and copy.node in volume.record.current:
+            choices.append(f"bring {copy.hostname} back, which loses nothing")
+        elif _complete_copies(view, volume, (copy,)):
+            lost = "since it became stale" if is_intact else "since the snapshot"
+            command = promote_command(volume.name, copy.hostname)
+            choices.append(f"run `{command}`, which loses the writes {lost}")
+        elif copy.is_down and is_intact:
+            choices.append(f"bring {copy.hostname} back, whose stale copy may be newer")
+    return f"You can {'; or '.join(choices or ['bring a node back'])}"
 
 
 def _complete_copies(

@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -156,6 +157,37 @@ async def test_restarted_server_refuses_the_old_key(nodes: Nodes) -> None:
     assert (await a.copy.observe()).link == old
     await a.copy.use_link(new)
     await write
+
+
+@pytest.mark.release
+async def test_server_without_its_key_keeps_its_link_and_accepts_no_other(nodes: Nodes) -> None:
+    a, b = nodes
+    await replicate(a, b)
+    server = (await b.copy.observe()).server
+
+    await b.copy.forget_key()
+
+    with pytest.raises(DataPathError):
+        await a.copy.use_link(server)
+    await a.write(1, b"row")
+    await a.copy.unmount()
+    assert await compare(a, b) == []
+
+
+@pytest.mark.release
+async def test_checkpoint_clears_writes_only_after_it_has_announced_them(nodes: Nodes) -> None:
+    a, b = nodes
+    await replicate(a, b)
+    await a.write(1, b"row")
+    await a.copy.unmount()
+    flushed = AsyncMock(side_effect=[DataPathError("no answer"), None])
+
+    with pytest.raises(DataPathError, match="no answer"):
+        await a.copy.checkpoint(flushed)
+    for _ in range(2):
+        await a.copy.checkpoint(flushed)
+
+    assert flushed.await_count == 2
 
 
 @pytest.mark.release

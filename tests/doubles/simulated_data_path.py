@@ -11,7 +11,7 @@ loop's. It passes the same tests as the real one (`tests/contract/test_data_path
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -211,11 +211,15 @@ class SimulatedCopy:
             if self._server is not None:
                 self.crash_server()
 
+    async def forget_key(self) -> None:
+        if self._server is not None:
+            self._node.lan.closed.add(self._server)
+
     async def use_link(self, server: Endpoint) -> None:
         lan, has_connected = self._node.lan, asyncio.Queue[bool]()
         async with self._node.step():
             lan.send(self._node.address, server.address, has_connected.put_nowait)
-            if not await has_connected.get() or server not in lan.servers:
+            if not await has_connected.get() or server not in lan.servers.keys() - lan.closed:
                 raise DataPathError(f"the link cannot connect to {server.address}")
             self._switch(Link(lan, self._node.address, server, self._wake))
 
@@ -278,10 +282,12 @@ class SimulatedCopy:
                 self._progress = None
             await self._flush_through(engine, link)
 
-    async def checkpoint(self) -> None:
+    async def checkpoint(self, flushed: Callable[[], Awaitable[None]] | None = None) -> None:
         async with self._stalling() as engine:
             before = engine.writes
             await self._flush_through(engine, self._running_link())
+            if flushed is not None and engine.bitmap:
+                await flushed()
             engine.bitmap = {chunk: at for chunk, at in engine.bitmap.items() if at > before}
 
     async def grow(self, size: int) -> None:

@@ -74,11 +74,13 @@ class Lan:
 
     Attributes:
         delay: the seconds that a message takes between two addresses; None if it is lost.
+        closed: the servers that accept no new link.
     """
 
     def __init__(self, rng: random.Random | None = None) -> None:
         self.rng = rng or random.Random(0)
         self.servers: dict[Endpoint, tuple[Disk, Image]] = {}
+        self.closed: set[Endpoint] = set()
         self.unplugged: set[str] = set()
         self.delay: Callable[[str, str], float | None] = lambda _origin, _target: 0.001
 

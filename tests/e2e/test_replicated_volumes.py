@@ -4,6 +4,8 @@ Heartbeats are slow unless a test waits for a failover, so that a busy machine c
 """
 
 import os
+import re
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -100,10 +102,27 @@ class Database:
     def state(self, node: str) -> Path:
         return self.cluster.run_directory(node).parent / "state"
 
+    def snapshot(self, node: str, directory: Path) -> Callable[[], None]:
+        """Save a node's copy; return a function that puts it back while the node is off."""
+        live = self.state(node) / "replicated"
+        saved = directory / node
+        subprocess.run(("cp", "-ax", "--sparse=always", live, saved), check=True)
+
+        def go_back() -> None:
+            shutil.rmtree(live)
+            subprocess.run(("cp", "-ax", "--sparse=always", saved, live), check=True)
+
+        return go_back
+
+    def marks(self) -> set[str]:
+        """Return the marks that the nodes have saved."""
+        files = (f for node in WORKERS for f in self.state(node).glob("replicated/states/*"))
+        return {mark for f in files for mark in re.findall('"mark":"(.*?)"', f.read_text())}
+
     def comparisons(self) -> int:
         """Return how often a primary has had to compare the images."""
         logs = "".join((self.state(node) / "host.log").read_text() for node in WORKERS)
-        return logs.count("compared=True")
+        return logs.count('"compared": true')
 
 
 def _write(name: str) -> str:
@@ -226,6 +245,39 @@ def test_volume_has_every_synced_write_after_a_power_cut_of_both_nodes(
 
     eventually(lambda: [n for n in WORKERS if database.containers(n)], bool, PATIENCE)
     database.check(database.await_two_copies()[0])
+
+
+@pytest.mark.parametrize("role", ["primary", "secondary"])
+def test_copy_from_a_snapshot_waits_for_the_newer_one_and_loses_no_write(
+    database: Database, role: str, tmp_path: Path
+) -> None:
+    cluster = database.cluster
+    primary, secondary = database.await_two_copies()
+    older, newer = (primary, secondary) if role == "primary" else (secondary, primary)
+    go_back = database.snapshot(older, tmp_path)
+    for name in ("after-snapshot", "reported"):
+        before = database.marks()
+        database.write(primary, f"{name}-{role}")
+        eventually(database.marks, before.isdisjoint, PATIENCE)
+
+    for node in (older, newer):
+        cluster.sandbox("kill", node)
+    go_back()
+    cluster.sandbox("start", older)
+    database.set_heartbeat("2s")
+
+    eventually(database.status, lambda s: s.get("State") == "unavailable", PATIENCE)
+    database.set_heartbeat(SLOW_HEARTBEAT)
+    status = eventually(database.status, lambda s: "snapshot" in s["Message"], PATIENCE)
+    assert f"the disk of {older} has returned" in status["Message"]
+    assert f"bring {newer} back, which loses nothing" in status["Message"]
+    assert not database.containers(older)
+    cluster.sandbox("start", newer)
+    assert database.await_two_copies() == (newer, older)
+    database.check(newer)
+    sandbox = cluster.sandbox
+    database.check(database.fail_over(partial(sandbox, "kill"), partial(sandbox, "start"))[1])
+    cluster.sandbox("start", newer)
 
 
 def test_volume_grows_when_it_is_nearly_full(database: Database) -> None:

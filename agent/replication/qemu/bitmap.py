@@ -5,7 +5,7 @@ has all the bits, and is the one in use.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -45,7 +45,9 @@ class Bitmap:
         merge = {"node": BOTH, "target": target, "bitmaps": [marks]}
         await self._monitor.run("block-dirty-bitmap-merge", merge)
 
-    async def checkpoint(self, check_link: Callable[[], None]) -> None:
+    async def checkpoint(
+        self, check_link: Callable[[], None], flushed: Callable[[], Awaitable[None]] | None
+    ) -> None:
         await self._end_job()
         oldest, *interrupted = sorted(await self._numbers())
         for number in interrupted:
@@ -53,6 +55,8 @@ class Bitmap:
         await self._add(oldest + 1)
         await file_system.flush(self._disk)
         check_link()
+        if flushed is not None and (await self._noted_bytes())[oldest]:
+            await flushed()
         await self._remove(oldest)
 
     @asynccontextmanager
@@ -112,10 +116,12 @@ class Bitmap:
         await self._monitor.run("blockdev-del", {"node-name": _CATCH_UP})
 
     async def _numbers(self) -> list[int]:
+        return list(await self._noted_bytes())
+
+    async def _noted_bytes(self) -> dict[int, int]:
         bitmaps = (await self._monitor.nodes())[BOTH]["dirty-bitmaps"]
-        return [
-            int(found["name"].removeprefix(_PREFIX)) for found in bitmaps if "name" in found
-        ]
+        named = (found for found in bitmaps if "name" in found)
+        return {int(found["name"].removeprefix(_PREFIX)): found["count"] for found in named}
 
     async def _add(self, number: int) -> None:
         bitmap = {"node": BOTH, "name": f"{_PREFIX}{number}", "granularity": _GRANULARITY}

@@ -20,6 +20,7 @@ PID_FILE: Final = "pid"
 NBD_SOCKET: Final = "nbd"
 MONITOR_SOCKET: Final = "qmp"
 EVENTS: Final = "events"
+KEYS: Final = "keys.psk"
 DISK: Final = "disk"
 PEER_SYMLINK: Final = "peer"  # beside the directories of the processes
 
@@ -54,7 +55,7 @@ ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
 def key_files(endpoint: Endpoint) -> dict[str, bytes]:
     """Return the files that a server or link needs for TLS."""
     return {
-        "keys.psk": f"qemu:{endpoint.key}\n".encode(),
+        KEYS: f"qemu:{endpoint.key}\n".encode(),
         "dh-params.pem": _DH_PARAMETERS.encode(),
     }
 

@@ -3,9 +3,10 @@
 import asyncio
 import contextlib
 import errno
+import os
 import random
 import socket
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
@@ -140,6 +141,11 @@ class QemuCopy:
         async with self._operation(self._writer_change):
             await self._daemons.remove(self._daemons.all(Role.SERVER))
 
+    async def forget_key(self) -> None:
+        async with self._operation():
+            if (server := self._daemons.running(Role.SERVER)) is not None:
+                os.truncate(server.directory / command_lines.KEYS, 0)  # each handshake reads it
+
     async def use_link(self, server: Endpoint) -> None:
         await self._switch(Role.LINK, command_lines.link(server), server)
 
@@ -191,10 +197,10 @@ class QemuCopy:
             engine.require_no_fault()
             _check_of(link)()
 
-    async def checkpoint(self) -> None:
+    async def checkpoint(self, flushed: Callable[[], Awaitable[None]] | None = None) -> None:
         link = self._link()
         async with self._stalling_operation() as engine:
-            await engine.bitmap.checkpoint(_check_of(link))
+            await engine.bitmap.checkpoint(_check_of(link), flushed)
 
     async def grow(self, size: int) -> None:
         async with self._stalling_operation() as engine:

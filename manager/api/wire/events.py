@@ -12,6 +12,7 @@ import msgspec
 from manager.api.wire.nodes import reachability
 from shoal.model.changes import Event
 from shoal.model.objects import Config, Network, Node, Secret, Service, StoredObject, Task
+from shoal.model.replication.history import NodeHistories
 
 TASK = "task"
 _TYPES: dict[type, str] = {
@@ -37,6 +38,8 @@ def event_message(event: Event) -> EventMessage | None:
     stored = event.object
     if isinstance(stored, Task):
         return _task_message(event, stored)
+    if isinstance(stored, NodeHistories):
+        return _snapshot_message(event, stored)
     kind = _TYPES.get(type(stored))
     if kind is None:
         return None
@@ -82,6 +85,20 @@ def _task_message(event: Event, task: Task) -> EventMessage | None:
     }
     given = {name: value for name, value in attributes.items() if value}
     return EventMessage(kind=TASK, action=action, actor=task.id, attributes=given)
+
+
+def _snapshot_message(event: Event, histories: NodeHistories) -> EventMessage | None:
+    """Return a node's `update` when its replicated volumes turn out to be from a snapshot."""
+    before, after = (
+        {copy.name for copy in known.copies if copy.is_older}
+        if isinstance(known, NodeHistories)
+        else set()
+        for known in (event.before, event.after)
+    )
+    if not (names := sorted(after - before)):
+        return None
+    node, attributes = histories.id.partition("/")[2], {"returned-to-snapshot": " ".join(names)}
+    return EventMessage(kind="node", action="update", actor=node, attributes=attributes)
 
 
 def _network_message(event: Event, network: Network) -> EventMessage | None:

@@ -38,6 +38,7 @@ from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RollingReboot
 from shoal.model.recreation import RECREATED, NodeCopy, Recreation, RecreationProgress
+from shoal.model.replication.history import ChosenCopy
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.shoal_labels import AT_UPDATES
@@ -57,7 +58,7 @@ _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
     *(OutdatedCopy, DiscardedCopy, ReplicatedVolume, VolumeRequest, VolumeHold),
     *(AppRestore, ImageRestoreFailure, PendingTakeOver, Recreation, RollingReboot),
-    *(DnsAddresses, AlertTimers, RecreationProgress),
+    *(DnsAddresses, AlertTimers, RecreationProgress, ChosenCopy),
 )
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 

@@ -9,6 +9,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.objects import Cluster, Node, Service, Task
+from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
@@ -16,9 +17,9 @@ from shoal.model.shutdowns import NodeShutdown
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
-_OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy)
+_OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy, ChosenCopy)
 _KINDS = (
-    *(*_OWN, NodeReplication, NodeVolumes, VolumeClaim, VolumeHold),
+    *(*_OWN, NodeReplication, NodeHistories, NodeVolumes, VolumeClaim, VolumeHold),
     *(Cluster, Node, NodeShutdown, Service, Task, AppPlacement, PortAddresses),
 )
 

@@ -5,7 +5,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.replication.nodes import copy_on, has_complete_copy, is_gone, is_up
+from manager.orchestration.replication.nodes import copy_on, is_gone, is_up
+from manager.orchestration.replication.rules import has_usable_copy
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.store.keyed_changes import put
 from manager.view import View, incarnation_of, is_confirmed
@@ -73,7 +74,7 @@ def change(
 def has_two_live_copies(view: View, record: VolumeRecord) -> bool:
     """Whether a replaced copy may go. A record also names copies whose nodes are both lost."""
     return record.is_redundant and all(
-        is_up(view, node) and has_complete_copy(view, node, record) for node in record.current
+        is_up(view, node) and has_usable_copy(view, node, record) for node in record.current
     )
 
 

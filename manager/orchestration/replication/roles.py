@@ -91,7 +91,7 @@ class _Roles:
             volume
             for volume in self._volumes
             if volume.record.phase is not Phase.CREATING
-            if rules.has_lost_primary(view, volume.record)
+            if rules.has_lost_primary(view, volume.record) or self._gives_way(volume.record)
         ]
         node = lost[0].record.secondary if lost and self._is_confirmed else None
         if node is None or not all(rules.may_promote(view, v.record, node) for v in lost):
@@ -107,6 +107,18 @@ class _Roles:
             return []
         promoted = ((volume, rules.promoted(volume.record, node)) for volume in lost)
         return self._changing(promoted, f"fail over to {hostname_of(view, lost[0], node)}")
+
+    def _gives_way(self, record: VolumeRecord) -> bool:
+        """Whether a primary that may have returned to a recent snapshot is better replaced."""
+        view, node = self._view, record.secondary
+        return (
+            node is not None
+            and rules.prefers_other(view, record)
+            and self._can_run(node)
+            and self._is_active(node)
+            and not is_shutting_down(view, node)
+            and all(rules.may_promote(view, other, node) for other in self._records)
+        )
 
     def new_nodes(self) -> list[Group]:
         """Return the steps that give copies to other nodes."""

@@ -6,6 +6,7 @@ The functions that return a record leave its epoch alone; `changes.change` raise
 from msgspec.structs import replace
 
 from manager.orchestration.replication.nodes import copy_on, has_complete_copy, is_down, is_up
+from manager.orchestration.replication.older_copies import history_of, is_older
 from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import Phase, VolumeRecord
@@ -21,11 +22,13 @@ def request_of(view: View, record: VolumeRecord) -> CopyRequest | None:
     """Return the primary's open request.
 
     That of a node without a session waits: a drop would rule out the promotion that may follow.
+    That of an older copy counts for nothing (rule 9).
     """
     copy = copy_on(view, record.primary, record)
     if copy is None or copy.request is None or not is_up(view, record.primary):
         return None
-    return copy.request if counts(record, copy.request) else None
+    is_valid = counts(record, copy.request) and not is_older(view, record.primary, record)
+    return copy.request if is_valid else None
 
 
 def dropped(record: VolumeRecord, node: NodeID | None) -> VolumeRecord:
@@ -46,14 +49,23 @@ def has_lost_primary(view: View, record: VolumeRecord) -> bool:
         return False
     request = request_of(view, record)
     has_resigned = request is not None and request.ask is Ask.RESIGN
-    return has_resigned or not has_complete_copy(view, record.primary, record)
+    return has_resigned or not has_usable_copy(view, record.primary, record)
+
+
+def has_usable_copy(view: View, node: NodeID, record: VolumeRecord) -> bool:
+    """Rule 9: whether a copy is complete, and has not returned to an earlier state."""
+    return has_complete_copy(view, node, record) and not is_older(view, node, record)
+
+
+def prefers_other(view: View, record: VolumeRecord) -> bool:
+    """Rule 9: whether a restarted primary would rather be replaced than drop a running copy."""
+    request, known = request_of(view, record), history_of(view, record.primary, record)
+    return bool(request and request.ask is Ask.DROP and known and known.prefers_other)
 
 
 def may_promote(view: View, record: VolumeRecord, node: NodeID) -> bool:
     """Rule 7: the leader by itself promotes only a current copy."""
-    return (
-        node in record.current and is_up(view, node) and has_complete_copy(view, node, record)
-    )
+    return node in record.current and is_up(view, node) and has_usable_copy(view, node, record)
 
 
 def promoted(record: VolumeRecord, node: NodeID) -> VolumeRecord:

@@ -18,6 +18,7 @@ from manager.view import View, is_confirmed
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
+from shoal.model.replication.history import ChosenCopy
 from shoal.model.replication.records import DiscardedCopy, Phase, ReplicatedVolume
 from shoal.model.states import TaskState
 from shoal.model.volumes.local_volumes import volume_mounts
@@ -34,6 +35,12 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         Group((Delete(copy),), f"a copy of volume {copy.discard.name} is deleted")
         for copy in view.all_keyed(DiscardedCopy)
         if _is_done(view, copy)
+    ]
+    uids = {volume.record.uid for volume in volumes}
+    groups += [
+        Group((Delete(chosen),), "the volume of a chosen copy is gone")
+        for chosen in view.all_keyed(ChosenCopy)
+        if chosen.uid not in uids
     ]
     for task, node in _assigned_tasks(view) if volumes else ():
         mounted = replicated(view, mounted_volumes(view, task, node))

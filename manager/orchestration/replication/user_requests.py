@@ -8,9 +8,10 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.replication import nodes, rules
-from manager.orchestration.replication.changes import change, failing, removal
+from manager.orchestration.replication.changes import change, failing, next_epoch, removal
 from manager.orchestration.replication.creation import NewVolume, create
 from manager.orchestration.replication.groups import group_of, services_using
+from manager.orchestration.replication.older_copies import choosing, is_older
 from manager.orchestration.scheduler.replicated_volumes import (
     fresh_report,
     has_plain_volume,
@@ -128,11 +129,15 @@ def _move(
 def _promote(
     view: View, request: VolumeRequest, volume: ReplicatedVolume, now: datetime
 ) -> Outcome:
-    """Rule 7: only a person may take a stale copy, or one whose record is unconfirmed."""
+    """Rule 7: only a person may take a stale or older copy, or an unconfirmed one."""
     record, node = volume.record, request.node
     if node is None or nodes.is_down(view, node):
         return "the node with that copy is down or was removed"
-    if node == record.primary and is_confirmed(view, volume):
+    if (
+        node == record.primary
+        and is_confirmed(view, volume)
+        and not is_older(view, node, record)
+    ):
         return [Delete(request)]
     report = fresh_report(view, node)
     if not nodes.is_up(view, node):
@@ -145,7 +150,8 @@ def _promote(
         )
     phase = Phase.REPLICATED if record.phase is Phase.CREATING else record.phase
     promoted = replace(rules.promoted(record, node), phase=phase)
-    return [*change(view, volume, promoted, now), Delete(request)]
+    chosen = choosing(view, record, next_epoch(view, volume), now)
+    return [*change(view, volume, promoted, now), chosen, Delete(request)]
 
 
 def _remove(

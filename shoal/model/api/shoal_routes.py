@@ -644,6 +644,9 @@ JOB_SWAP = Route(
     audit="volume restore",
     feature="volume jobs",
 )
+COPY_INSPECT = Route(
+    "POST", "/shoal/copies/inspect", ADMIN, workers=True, audit=None, feature="replication"
+)
 COPY_SERVE = Route(
     "POST", "/shoal/copies/serve", ADMIN, workers=True, audit=None, feature="replication"
 )

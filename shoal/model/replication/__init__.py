@@ -22,6 +22,8 @@ record, and each change raises its epoch. No rule depends on a clock.
 8. **Restore.** After `shoal restore` or `--force-new-cluster` a record may be old. The leader
    changes no role until the nodes of its copies have reported, or a person says so. The highest
    epoch wins, and no epoch is used twice.
+9. **Snapshots.** A copy whose generation has fallen is neither used nor promoted, and a copy
+   lets no primary of a lower generation overwrite it. Only a person may choose such a copy.
 
 A missing record never means deletion: only a `Discard` deletes an image.
 """

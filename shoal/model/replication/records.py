@@ -9,6 +9,7 @@ from msgspec import field
 
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
+from shoal.model.replication.history import AssignedHistory
 
 COPIES = 2
 DEFAULT_SIZE = 2 << 30
@@ -115,6 +116,7 @@ class AssignedReplication(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         down: those of these nodes that are down; a reason to ask for a drop at once.
         unconfirmed: the names of the records that are withheld (rule 8). The node must not
             create a plain volume in the place of one.
+        histories: one for each of `records` (rule 9).
     """
 
     records: tuple[VolumeRecord, ...] = ()
@@ -122,6 +124,7 @@ class AssignedReplication(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     addresses: Mapping[str, str] = field(default_factory=dict)
     down: tuple[NodeID, ...] = ()
     unconfirmed: tuple[str, ...] = ()
+    histories: tuple[AssignedHistory, ...] = ()
 
     def expects(self, name: str, *, exists: bool) -> bool:
         """Whether a name is that of a copy, which the node may not hold yet.

@@ -8,6 +8,7 @@ import msgspec
 
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import KeyedObject
+from shoal.model.replication.history import CopyHistory
 from shoal.model.replication.reports import ReplicationReport
 
 MAX_REPORTED = 1000
@@ -49,6 +50,7 @@ class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
 
     details: VolumeDetails | None = None
     replication: ReplicationReport | None = None
+    histories: tuple[CopyHistory, ...] = ()
     written: tuple[str, ...] = ()
 
 

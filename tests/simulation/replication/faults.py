@@ -7,12 +7,14 @@ from contextlib import suppress
 from typing import Protocol
 
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import NodeHistories
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.replication.reports import NodeReplication
 from tests.doubles.simulated_data_path import SimulatedDataPath
+from tests.polling import until
 from tests.simulation.faults import Target, unplug
 from tests.simulation.replication.acknowledgements import Acknowledgements
-from tests.simulation.replication.nodes import ReplicatingHost
+from tests.simulation.replication.nodes import ReplicatingHost, Snapshot
 from tests.simulation.truth import Revision
 
 POWER = ("power cut", "power cut of both", "agent of a copy", "reboot")
@@ -25,6 +27,10 @@ CABLES = (
     "stale copy alone",
 )
 DATA_PATH = ("process crash", "disk error", "full disk", "lost image")
+SNAPSHOT = "snapshot"
+"""A host returns to a snapshot of any age. No other fault may occur beside it."""
+OLD_SNAPSHOT = "old snapshot"
+"""A host returns to a snapshot from before its last report, beside any other fault."""
 NOTICED_SECONDS = 6.0
 """Long enough for a drop or a promotion."""
 
@@ -36,6 +42,8 @@ class VolumeTarget(Target, Protocol):
     data_paths: dict[NodeID, SimulatedDataPath]
     acknowledgements: Acknowledgements
     needs_person: bool
+    snapshot_turn: asyncio.Lock
+    returned: set[NodeID]
 
 
 class VolumeFaults:
@@ -61,6 +69,8 @@ class VolumeFaults:
             "disk error": self._disk_error,
             "full disk": self._full_disk,
             "lost image": self._lose_image,
+            SNAPSHOT: self._return_to_any_snapshot,
+            OLD_SNAPSHOT: self._return_to_old_snapshot,
         }
         self._acts = [acts[kind] for kind in profile if kind in acts]
 
@@ -185,3 +195,50 @@ class VolumeFaults:
             target.data_paths[node].disk.images.pop(record.uid, None)
             target.acknowledgements.destroyed.add((node, record.uid))
             await self._power_cut([node])
+
+    async def _return_to_any_snapshot(self, _: VolumeRecord, node: NodeID) -> None:
+        async with self._target.snapshot_turn:
+            snapshot = await self._aged_snapshot(node)
+            if self._can_spare(node, snapshot):
+                await self._return_to(node, snapshot)
+
+    async def _return_to_old_snapshot(self, record: VolumeRecord, node: NodeID) -> None:
+        """Once in a run; the other copy's host may lose its power at the same moment."""
+        target, snapshot = self._target, await self._aged_snapshot(node)
+        known = target.truth.view.keyed(NodeHistories, node)
+        is_old = known is not None and all(
+            saved.sent_generation
+            and (copy := known.copy_of(uid))
+            and saved.sent_generation < copy.newest
+            for uid, saved in snapshot.saved.items()
+        )
+        if is_old and not target.needs_person and self._can_spare(node, snapshot):
+            target.needs_person = True
+            others = [n for n in record.copies if n != node and self._rng.random() < 0.6]
+            await self._return_to(node, snapshot, others)
+
+    async def _aged_snapshot(self, node: NodeID) -> Snapshot:
+        self._say(f"a snapshot of {node} is taken")
+        snapshot = self._target.replicating[node].take_snapshot()
+        await asyncio.sleep(self._seconds() + self._rng.choice((0.0, 11.0)))
+        return snapshot
+
+    def _can_spare(self, node: NodeID, snapshot: Snapshot) -> bool:
+        """Whether each volume of a node has another current copy, and had one back then."""
+        now = [record for record in self._records() if node in record.copies]
+        then = [saved.record for saved in snapshot.saved.values()]
+        return {record.uid for record in now} == snapshot.saved.keys() and all(
+            record.is_redundant and record.phase is Phase.REPLICATED for record in (*now, *then)
+        )
+
+    async def _return_to(
+        self, node: NodeID, snapshot: Snapshot, others: Sequence[NodeID] = ()
+    ) -> None:
+        target = self._target
+        self._say(f"{node} returns to its snapshot")
+        target.lose_power(node)
+        target.replicating[node].return_to(snapshot)
+        target.returned.add(node)
+        target.acknowledgements.destroyed |= {(node, uid) for uid in snapshot.saved}
+        await self._power_cut([node, *others])
+        await until(lambda: not target.acknowledgements.destroyed, seconds=600, pause=0.1)

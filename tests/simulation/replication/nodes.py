@@ -4,9 +4,10 @@ import asyncio
 import random
 from collections.abc import Mapping
 from contextlib import suppress
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 from typing_extensions import override
@@ -27,6 +28,7 @@ from shoal.model.replication.records import AssignedReplication
 from shoal.model.volumes.locations import HostVolumes
 from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_data_path import SimulatedDataPath
+from tests.doubles.simulated_disks import Image
 from tests.simulation.hosts import Host, HostWitness
 from tests.simulation.network import Network
 from tests.simulation.replication.acknowledgements import Acknowledgements
@@ -49,6 +51,13 @@ class Scene(HostWitness, Protocol):
 
     @property
     def replicating(self) -> Mapping[NodeID, "ReplicatingHost"]: ...
+
+
+class Snapshot(NamedTuple):
+    """A host's copies and their saved states at one moment."""
+
+    saved: dict[str, SavedState]
+    images: dict[str, Image]
 
 
 class _StateFiles:
@@ -114,6 +123,14 @@ class ReplicatingHost(Host):
         super().lose_power()
         self.data_path.lose_power()
 
+    def take_snapshot(self) -> Snapshot:
+        return Snapshot(dict(self._saved), deepcopy(self.data_path.disk.images))
+
+    def return_to(self, snapshot: Snapshot) -> None:
+        """Replace the disk of a host that is off."""
+        self._saved, self.data_path.disk.images = snapshot
+        self.data_path.lose_power()
+
     async def stop_volumes(self, seconds: float) -> None:
         """Stop the primaries cleanly before a shutdown, or give up after `seconds`."""
         if self._copies is not None:
@@ -157,7 +174,11 @@ class ReplicatingHost(Host):
     def _volumes(self) -> HostVolumes | None:
         if self._copies is None:  # the agent was killed
             return None
-        return HostVolumes(local=self._volume_names(), replication=self._copies.report())
+        return HostVolumes(
+            local=self._volume_names(),
+            replication=self._copies.report(),
+            histories=self._copies.histories(),
+        )
 
     @override
     async def _assign_volumes(self, assigned: AssignedVolumes) -> None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from agent.replication import decider
 from agent.replication.decider import Facts, Plan, Step
-from manager.orchestration.replication import nodes, restored, roles, rules
+from manager.orchestration.replication import nodes, older_copies, restored, roles, rules
 from tests.doubles.simulated_data_path import SimulatedCopy
 
 Plant = Callable[[pytest.MonkeyPatch], None]
@@ -103,3 +103,19 @@ def change_restored_records(patch: pytest.MonkeyPatch) -> None:
 def confirm_without_reports(patch: pytest.MonkeyPatch) -> None:
     """Rule 8: a restored record is confirmed although its nodes have not reported."""
     patch.setattr(restored, "is_newest", lambda _record, _saved: True)
+
+
+def keep_mark_at_checkpoints(patch: pytest.MonkeyPatch) -> None:
+    """Rule 9: the bitmap forgets writes, although a snapshot without them has the same mark."""
+    checkpoint = SimulatedCopy.checkpoint
+    patch.setattr(SimulatedCopy, "checkpoint", lambda copy, _flushed=None: checkpoint(copy))
+
+
+def drop_running_copy(patch: pytest.MonkeyPatch) -> None:
+    """Rule 9: a restarted primary overwrites a copy that has run throughout."""
+    patch.setattr(rules, "prefers_other", lambda _view, _record: False)
+
+
+def promote_older_copy(patch: pytest.MonkeyPatch) -> None:
+    """Rule 9: the managers do not notice that a copy's generation has fallen."""
+    patch.setattr(older_copies, "history_of", lambda _view, _node, _record: None)

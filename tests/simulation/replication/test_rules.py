@@ -3,6 +3,7 @@
 import pytest
 
 from tests.simulation.replication import planted_faults
+from tests.simulation.replication.faults import OLD_SNAPSHOT, SNAPSHOT
 from tests.simulation.replication.world import RESTORE, simulate
 
 SOON = 20
@@ -34,6 +35,9 @@ def test_no_invariant_is_violated(seed: int) -> None:
             3,
         ),
         (planted_faults.confirm_without_reports, ("copy unplugged", "moves", RESTORE), LOST, 3),
+        (planted_faults.keep_mark_at_checkpoints, (SNAPSHOT,), LOST, 3),
+        (planted_faults.drop_running_copy, (SNAPSHOT,), LOST, 0),
+        (planted_faults.promote_older_copy, (OLD_SNAPSHOT,), LOST, 10),
     ],
 )
 @pytest.mark.release

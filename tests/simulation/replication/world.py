@@ -14,6 +14,7 @@ from manager.orchestration.control_loop.table import TABLE
 from manager.store.memory import Memory
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import NodeHistories
 from shoal.model.spec.service import ServiceSpec
 from tests.doubles.simulated_data_path import SimulatedDataPath
 from tests.doubles.simulated_disks import Lan
@@ -22,11 +23,19 @@ from tests.simulation.components import REAL
 from tests.simulation.managers import Manager
 from tests.simulation.replication.acknowledgements import Acknowledgements
 from tests.simulation.replication.at_rest import reasons_not_at_rest
-from tests.simulation.replication.faults import CABLES, DATA_PATH, POWER, VolumeFaults
+from tests.simulation.replication.faults import (
+    CABLES,
+    DATA_PATH,
+    OLD_SNAPSHOT,
+    POWER,
+    SNAPSHOT,
+    VolumeFaults,
+)
 from tests.simulation.replication.nodes import CAPACITY, ReplicatingHost
 from tests.simulation.replication.restores import take_backup, take_over
 from tests.simulation.replication.users import APPS, Operator
 from tests.simulation.store import WitnessedEtcd
+from tests.simulation.truth import Revision
 from tests.simulation.users import User
 from tests.simulation.world import History, World, run_world
 
@@ -41,6 +50,8 @@ PROFILES: Sequence[Sequence[str]] = (
     (*POWER, *CABLES, MOVES, CONVERSIONS),
     (*POWER, *CABLES, MOVES, RESTORE),
     (*POWER, *CABLES, *DATA_PATH, *GENERAL, MOVES, CONVERSIONS),
+    (SNAPSHOT,),
+    (*POWER, *CABLES, MOVES, *[OLD_SNAPSHOT] * 8),
 )
 
 
@@ -49,6 +60,7 @@ class ReplicationWorld(World):
 
     Attributes:
         needs_person: a fault has occurred after which a volume may wait for `volume promote`.
+        returned: the hosts that have returned to a snapshot.
     """
 
     profiles = PROFILES
@@ -57,6 +69,8 @@ class ReplicationWorld(World):
         self.data_paths: dict[NodeID, SimulatedDataPath] = {}
         self.replicating: dict[NodeID, ReplicatingHost] = {}
         self.needs_person = False
+        self.returned: set[NodeID] = set()
+        self.snapshot_turn = asyncio.Lock()
         super().__init__(seed, TABLE, REAL, group)
         self.operator = Operator(
             self._new_rng(),
@@ -69,9 +83,17 @@ class ReplicationWorld(World):
     def _prepare(self) -> None:
         """Use only the checks of volumes: a fence or a restore breaks some general ones."""
         self.acknowledgements = Acknowledgements(self.truth, self.data_paths)
-        self.truth.checks = [self.acknowledgements.check]
+        self.truth.checks = [self.acknowledgements.check, self._check_suspicions]
         self._lan = Lan(self._new_rng())
         self._lan.delay = self.network.packet_delay
+
+    def _check_suspicions(self, revision: Revision) -> None:
+        """No other fault is taken for a snapshot."""
+        for event in revision.events:
+            if isinstance(known := event.after, NodeHistories):
+                node = known.id.partition("/")[2]
+                if node not in self.returned and any(copy.is_older for copy in known.copies):
+                    self.truth.report(f"{node} is suspected of a snapshot")
 
     @override
     def _new_host(self, name: NodeID) -> ReplicatingHost:

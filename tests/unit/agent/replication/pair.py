@@ -3,6 +3,7 @@
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from agent.replication.saved_state import SavedState
 from manager.orchestration.replication import rules
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import AssignedHistory, CopyHistory
 from shoal.model.replication.records import AssignedReplication, Discard, Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyReport
 from tests import polling
@@ -137,6 +139,10 @@ class Node:
         return self.agent.report().copy_of(UID) or CopyReport(record=replace(NEW, epoch=0))
 
     @property
+    def history(self) -> CopyHistory:
+        return self.agent.histories()[0]
+
+    @property
     def files(self) -> Chunks:
         return files_of(self.copy.image.contents()) if self.copy.image else {}
 
@@ -172,6 +178,17 @@ class Node:
         await self.kill_agent()
         self.data_path.lose_power()
 
+    def snapshot(self) -> Callable[[], Awaitable[None]]:
+        """Return a function that cuts the power, and boots from the disk as it is now."""
+        disk = deepcopy((self.states.saved, self.data_path.disk.images))
+
+        async def go_back() -> None:
+            await self.lose_power()
+            self.states.saved, self.data_path.disk.images = deepcopy(disk)
+            await self.start()
+
+        return go_back
+
     async def commit(self, chunk: int, data: bytes) -> None:
         files = self.copy.open()
         try:
@@ -195,14 +212,21 @@ class Pair:
         self.a, self.b = Node(A, self), Node(B, self)
         self.nodes = {A: self.a, B: self.b}
         self.record = replace(NEW, epoch=0)
+        self.histories = (AssignedHistory(uid=UID),)
 
     def publish(self, record: VolumeRecord, *to: Node, **changes: Any) -> None:
         """Send a record with the next epoch, by default to both nodes."""
         self.record = replace(record, epoch=self.record.epoch + 1, **changes)
         self.send(*to)
 
+    def promote_by_hand(self, node: Node) -> None:
+        self.histories = (AssignedHistory(uid=UID, chosen_epoch=self.record.epoch + 1),)
+        self.publish(rules.promoted(self.record, node.id))
+
     def send(self, *to: Node) -> None:
-        assigned = AssignedReplication(records=(self.record,), addresses={A: A, B: B})
+        assigned = AssignedReplication(
+            records=(self.record,), addresses={A: A, B: B}, histories=self.histories
+        )
         for node in to or self.nodes.values():
             node.agent.assign(assigned)
 

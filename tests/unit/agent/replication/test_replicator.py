@@ -388,7 +388,7 @@ async def test_copy_that_went_on_alone_is_compared_with_a_promoted_stale_one(
     await pair.a.commit(2, b"given up by the person who promotes")
 
     await pair.b.start()
-    pair.publish(rules.promoted(pair.record, B))
+    pair.promote_by_hand(pair.b)
     await pair.grant_join()
 
     assert pair.a.files == pair.b.files == {1: b"first"}

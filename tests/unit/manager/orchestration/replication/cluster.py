@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from manager.dispatcher.copy_histories import updated_histories
 from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.serving import awaits_successor
@@ -13,6 +14,7 @@ from manager.view import incarnation_of
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.objects import StoredObject, Task
+from shoal.model.replication.history import CopyHistory, NodeHistories
 from shoal.model.replication.records import (
     AssignedReplication,
     DiscardedCopy,
@@ -38,7 +40,7 @@ GIB = 1 << 30
 
 
 class Agent:
-    """A node's disk. `asks` and `overrides` replace what it would report, by volume name."""
+    """A node's disk. `asks`, `overrides` and `histories` change its reports, by volume name."""
 
     def __init__(self) -> None:
         self.saved: dict[str, VolumeRecord] = {}
@@ -46,6 +48,7 @@ class Agent:
         self.report = ReplicationReport(free_bytes=100 * GIB)
         self.asks: dict[str, CopyRequest | None] = {}
         self.overrides: dict[str, dict[str, Any]] = {}
+        self.histories: dict[str, dict[str, Any]] = {}
 
     def apply(self, assigned: AssignedReplication) -> None:
         for discard in assigned.discards:
@@ -189,7 +192,15 @@ class Cluster(World):
         report = replace(agent.report, copies=copies, discarded=assigned.discards)
         names = VolumeReport(local=tuple(sorted({*agent.plain, *agent.saved})))
         incarnation = incarnation_of(self.tables)
+        known = self.tables.keyed(NodeHistories, node) or NodeHistories(
+            id=NodeHistories.id_for(node)
+        )
+        histories = [
+            CopyHistory(uid=record.uid, **agent.histories.get(name, {}))
+            for name, record in agent.saved.items()
+        ]
         reports = (
+            updated_histories(known, report, histories),
             NodeReplication(
                 id=NodeReplication.id_for(node), report=report, incarnation=incarnation
             ),
