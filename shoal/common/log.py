@@ -8,6 +8,8 @@ import logging
 import sys
 from typing import TextIO
 
+from typing_extensions import override
+
 # structlog imports these if they are installed. That would cost over 3 MB for coloured
 # tracebacks and green threads, which are not used here.
 _HIDDEN = {"rich", "greenlet"} - sys.modules.keys()
@@ -23,6 +25,21 @@ _TRACEBACKS = structlog.tracebacks.ExceptionDictTransformer(show_locals=False)
 """Tracebacks without local variables, which may contain keys, tokens and secrets."""
 
 _QUIET_LOGGERS = ("aiohttp.access", "asyncio", "grpc", "grpc._cython")
+
+
+class _RepeatedErrors(logging.Filter):
+    """Passes a message with the same text once a second.
+
+    While `accept` fails for lack of descriptors or memory, asyncio logs a traceback for each
+    place in the listener's backlog, which would fill the disk and block the event loop.
+    """
+
+    _last: tuple[object, int] | None = None
+
+    @override
+    def filter(self, record: logging.LogRecord) -> bool:
+        before, self._last = self._last, (record.msg, int(record.created))
+        return self._last != before
 
 
 def set_up_logging(
@@ -67,6 +84,7 @@ def set_up_logging(
     root.setLevel(logging.INFO)
     for name in _QUIET_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
+    logging.getLogger("asyncio").filters[:] = [_RepeatedErrors()]
 
 
 def _renderers(json_lines: bool) -> list[Processor]:

@@ -11,7 +11,7 @@ from __future__ import annotations  # gRPC's classes are generic in its type stu
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing
 from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
@@ -136,6 +136,14 @@ def disable_fork_handlers() -> None:
     daemon forks only to execute a program, which does not need the handlers.
     """
     os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+
+
+def keeping_grpc_started() -> AbstractAsyncContextManager[object]:
+    """Hold a channel that never connects, so that gRPC keeps its threads and descriptors.
+
+    It releases them with its last channel, and aborts the process if it cannot get them again.
+    """
+    return grpc.aio.insecure_channel(f"unix:{os.devnull}")
 
 
 def to_status(error: ClusterError) -> tuple[grpc.StatusCode, str, grpc.aio.Metadata]:

@@ -234,6 +234,22 @@ def test_log_lines_are_json_with_bound_fields() -> None:
     assert "task=t2" in plain.getvalue()
 
 
+@pytest.mark.usefixtures("logging_restored")
+def test_repeated_error_of_asyncio_is_logged_once_a_second() -> None:
+    out = io.StringIO()
+    log.set_up_logging("agent", stream=out)
+    for text, second in [("accept", 1.0), ("accept", 1.5), ("accept", 2.0), ("other", 2.1)]:
+        fields = {
+            "msg": text,
+            "created": second,
+            "levelno": logging.ERROR,
+            "levelname": "ERROR",
+        }
+        logging.getLogger("asyncio").handle(logging.makeLogRecord(fields))
+    events = [json.loads(line)["event"] for line in out.getvalue().splitlines()]
+    assert events == ["accept", "accept", "other"]
+
+
 @pytest.mark.parametrize("turns", [1, 2, 3, 4])
 async def test_a_group_that_stops_does_not_swallow_a_cancellation(turns: int) -> None:
     async def stop_a_group() -> None:
