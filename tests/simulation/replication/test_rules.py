@@ -32,11 +32,11 @@ def test_no_invariant_is_violated(seed: int) -> None:
             planted_faults.change_restored_records,
             ("copy unplugged", "power cut", "moves", RESTORE),
             LOST,
-            3,
+            29,
         ),
         (planted_faults.confirm_without_reports, ("copy unplugged", "moves", RESTORE), LOST, 3),
         (planted_faults.keep_mark_at_checkpoints, (SNAPSHOT,), LOST, 3),
-        (planted_faults.drop_running_copy, (SNAPSHOT,), LOST, 0),
+        (planted_faults.drop_running_copy, (SNAPSHOT,), LOST, 10),
         (planted_faults.promote_older_copy, (OLD_SNAPSHOT,), LOST, 10),
     ],
 )
