@@ -230,6 +230,7 @@ class EtcdKV:
             db_size_in_use=answer.dbSizeInUse,
             is_learner=answer.isLearner,
             full=messages.full_members(answer.errors),
+            applied=answer.raftAppliedIndex,
         )
 
     async def member_list(self) -> tuple[kv.Member, ...]:

@@ -218,6 +218,7 @@ class Status(Struct, frozen=True, gc=False):
     Attributes:
         leader: the id of the member that leads the Raft group; 0 if there is none.
         full: members with a NOSPACE alarm. While there is one, all members reject writes.
+        applied: the index of the last Raft entry that the member has applied.
     """
 
     member: int
@@ -227,6 +228,7 @@ class Status(Struct, frozen=True, gc=False):
     db_size_in_use: int
     is_learner: bool
     full: tuple[int, ...] = ()
+    applied: int = 0
 
 
 class Member(Struct, frozen=True, gc=False):

@@ -32,7 +32,7 @@ CHECK_SECONDS = 20.0
 
 _CONCURRENT_WRITES = 20
 _PAUSE_SECONDS = 0.005
-_NO_KEY = b"nothing"
+NO_KEY = b"nothing"
 
 
 class RaftLog:
@@ -73,5 +73,5 @@ class RaftLog:
         for _ in range(0, entries, _CONCURRENT_WRITES):
             async with asyncio.TaskGroup() as group:
                 for _ in range(_CONCURRENT_WRITES):
-                    group.create_task(self._store.txn((), (DeleteRange(_NO_KEY),)))
+                    group.create_task(self._store.txn((), (DeleteRange(NO_KEY),)))
             await asyncio.sleep(_PAUSE_SECONDS)

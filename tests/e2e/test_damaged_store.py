@@ -109,12 +109,12 @@ def test_changed_value_is_never_served_and_the_copy_is_replaced() -> None:
         eventually(partial(set_aside, hosts, "m2"), lambda copies: not copies)
 
 
-async def outrun_the_log(directory: Path) -> None:
+async def outrun_the_log(directory: Path, entries: int = SNAPSHOT_ENTRIES + 500) -> None:
     """Write until a stopped member needs a snapshot, which this member must then send."""
     async with connect(directory) as kv:
         status = await kv.status()
         assert status.leader == status.member
-        for _ in range(SNAPSHOT_ENTRIES // 50 + 10):
+        for _ in range(entries // 50):
             async with asyncio.TaskGroup() as group:
                 for _ in range(50):
                     group.create_task(kv.txn((), (DeleteRange(b"none"),)))
@@ -234,6 +234,18 @@ def test_two_managers_keep_differing_copies_and_recover_from_an_unreadable_one()
 
 def break_record(directory: Path) -> None:
     assert store_damage.flip_bit(directory, f'{RIGHT}"'.encode())
+
+
+def test_only_manager_writes_again_after_its_log_was_cut() -> None:
+    """Each lost entry swallows one write, so the manager's own retries would take long."""
+    with with_value(1) as hosts:
+        asyncio.run(outrun_the_log(hosts.etcd_directory("m1"), 4000))
+        damage(hosts, "m1", store_damage.cut_log)
+        update = ("node", "update", "--label-add=written=1", "m1")
+        eventually(lambda: hosts.run("m1", *update).returncode, lambda status: not status, 120)
+        assert value(hosts, "m1") == RIGHT
+        eventually(partial(hosts.log, "m1"), lambda log: "etcd skipped writes" in log)
+        await_status(hosts, "m1", "No problems.")
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ from manager.membership.etcd_join import RemoteMemberAPI
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.integrity import problems
 from manager.membership.integrity.repair import damage_in_files
+from manager.membership.integrity.skipped_writes import use_up_skipped_entries
 from manager.store.kv import KV
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
@@ -81,6 +82,8 @@ class EtcdWatch:
                 await self._inspect()
                 inspect_at = monotonic() + INSPECT_AGAIN_SECONDS
             symptom = "It does not keep running" if has_exited else await self._symptom()
+            if not symptom:
+                await use_up_skipped_entries(self._kv)
             since = (monotonic() if since is None else since) if symptom else None
             is_lasting = since is not None and monotonic() - since >= UNAVAILABLE_SECONDS
             if cause := self._unreadable():
