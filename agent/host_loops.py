@@ -105,6 +105,7 @@ def _observation(parts: AgentParts) -> list[Loop]:
     loops = [
         Loop("disks", DiskWatch(config.state, directories, problems).run),
         Loop("charts", parts.charts.run, period=60),
+        Loop("ingress checks", parts.nodes.path_checks.run, period=20),
         Loop("log archive", parts.engine.log_archive.run),
         Loop("manager watch", partial(watch_manager, config.host)),
         Loop("recent activity", parts.activity.run),

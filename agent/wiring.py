@@ -13,6 +13,7 @@ from agent.api import app, host_usage
 from agent.api.build.routes import Builds
 from agent.api.cluster import ClusterGateway
 from agent.api.floating_ip import FloatingIPHandlers
+from agent.api.host_firewalls import HostFirewallHandlers
 from agent.api.images.name_checks import ManagerAdmission
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
@@ -132,7 +133,8 @@ async def build_agent(
     router.bind_all(RestoreHandlers(membership, commands, engine, config.manager_socket))
     router.bind_all(*_node_handlers(config, nodes, membership, commands, gateway))
     router.bind_lazily("replication", partial(_load_peer_handlers, nodes.replication))
-    server, activity = await _api_server(config, engine, images, network, router, loops, stack)
+    probes = host_usage.NetworkProbes(network.peer_probe, nodes.path_checks)
+    server, activity = await _api_server(config, engine, images, probes, router, loops, stack)
     return AgentParts(
         config=config,
         clock=clock,
@@ -198,6 +200,7 @@ def _node_handlers(
     return (
         MeshHandlers(membership.mesh, commands),
         FloatingIPHandlers(nodes.floating),
+        HostFirewallHandlers(config.host),
         QuorumHandlers(membership, gateway),
         MachineHandlers(
             nodes.machine.report,
@@ -283,7 +286,7 @@ async def _api_server(
     config: AgentConfig,
     engine: Engine,
     images: ImageStore,
-    network: HostNetwork,
+    probes: host_usage.NetworkProbes,
     router: Router,
     loops: LoopRunner,
     stack: AsyncExitStack,
@@ -296,7 +299,7 @@ async def _api_server(
         engine,
         images,
         audit,
-        network.peer_probe,
+        probes,
         HostProblems(config.run),
         str(config.state),
     )

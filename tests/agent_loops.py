@@ -16,6 +16,7 @@ LOOPS = {
     "damaged files": "DamageReview.run DamageReview.review",
     "network": "HostNetwork._watch HostNetwork.repair UserlandProxy.run",
     "peer probe": "PeerProbe.run PathQuality.measure",
+    "ingress checks": "PathChecks.run PathChecks.check",
     "names": "DnsServiceDiscovery.run DnsServiceDiscovery._end_holds ContainerDns.run answer",
     "network endpoints": "HostNetworkEndpoints.run HostNetworkEndpoints.release_unused",
     "API for managers": "ManagersApi.run ManagersApi.guard",

@@ -4,6 +4,7 @@ import asyncio
 import os
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from agent.audit.host_log import HostLog
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
+from agent.ingress.path_checks import PathChecks
 from agent.metrics.oom_kills import OomKills
 from agent.metrics.recent_activity import RecentActivity
 from agent.network.peer_probe import PeerProbe
@@ -28,16 +30,24 @@ from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
 _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
 
 
+class NetworkProbes(NamedTuple):
+    """The parts whose results the usage includes."""
+
+    peers: PeerProbe
+    ingress: PathChecks
+
+
 def add_usage_route(
     router: Router,
     engine: Engine,
     images: ImageStore,
     audit: HostLog,
-    probe: PeerProbe,
+    probes: NetworkProbes,
     problems: HostProblems,
     directory: str,
 ) -> RecentActivity:
     """Add the usage route; the caller must run the returned activity tracker."""
+    peers = probes.peers
     kills = OomKills(lambda container: engine.runtime.oom_kills(container))
     activity = RecentActivity(lambda: engine.registry, kills, SystemClock())
 
@@ -54,9 +64,10 @@ def add_usage_route(
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
             oom_kills=activity.oom_kills,
-            unreachable_nodes=probe.unreachable,
-            lossy_nodes=probe.quality.lossy,
-            large_packets_lost=probe.quality.dropping_large,
+            unreachable_nodes=peers.unreachable,
+            lossy_nodes=peers.quality.lossy,
+            large_packets_lost=peers.quality.dropping_large,
+            ingress=probes.ingress.report,
             failing_log_servers=engine.log_forwarding.failing_servers(),
             problems=tuple(problem for problem in problems.all() if problem.id != covered),
         )

@@ -29,6 +29,7 @@ from agent.floating_ip.state import FloatingHost
 from agent.floating_ip.task_controller import KeepalivedControllers
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
+from agent.ingress.path_checks import Ingress, PathChecks
 from agent.ingress.proxy_tasks import ProxyTasks
 from agent.loops import RunLoop
 from agent.mesh.host_mesh import Mesh
@@ -81,6 +82,8 @@ class ClusterAgentFactory:
         self._engine, self._images, self._network = host.engine, host.images, host.network
         self._mesh, self._files = host.mesh, host.files
         self._run_loop, self._clock = host.run_loop, host.clock
+        self._proxies: ProxyTasks | None = None
+        self.path_checks = PathChecks(self._ingress, host.clock)
         self._rng = random.Random()  # noqa: S311 - spreads delays, guards nothing
 
     def make(
@@ -104,7 +107,7 @@ class ClusterAgentFactory:
         controllers = EngineControllers(
             self._engine, images, credentials, files, lambda: worker.assignments
         )
-        proxies = ProxyTasks(
+        proxies = self._proxies = ProxyTasks(
             controllers,
             ImageMaker(self._images, self._clock),
             files,
@@ -155,6 +158,9 @@ class ClusterAgentFactory:
     def _describe(self, describer: NodeDescriber) -> Description:
         report, mesh, machine = describer.report, self._mesh.report, self.machine.report
         return Description(report(), self.routes(), self._volumes(), mesh(), machine())
+
+    def _ingress(self) -> Ingress | None:
+        return self._proxies.ingress() if self._proxies is not None else None
 
     def _with_keepalived(
         self,

@@ -6,6 +6,7 @@ challenges, which Traefik cannot do from a file. No host or container can reach 
 
 import asyncio
 import contextlib
+import errno
 import os
 import re
 import socket
@@ -24,6 +25,7 @@ from shoal.model.ingress.delivery import LOCAL_PORT
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5.0)
 _PLAIN = {"Accept-Encoding": "identity"}  # gzip would add a third to Traefik's CPU time
+_OF_TRAEFIK = (errno.ECONNREFUSED, errno.ECONNRESET, errno.ETIMEDOUT, errno.ENETUNREACH)
 
 
 class TraefikClient:
@@ -39,6 +41,23 @@ class TraefikClient:
                 return response.status == HTTPStatus.IM_A_TEAPOT  # sent by `noop@internal`
         except (aiohttp.ClientError, TimeoutError):
             return False
+
+    async def status_of(self, path: str) -> int | None:
+        """Return a response's status, however long it takes; None if the connection fails.
+
+        The connection is not kept: a Traefik without free descriptors still serves old ones.
+        """
+        try:
+            async with self._session.get(
+                path, headers={"Connection": "close"}, timeout=aiohttp.ClientTimeout()
+            ) as response:
+                return response.status
+        except aiohttp.ClientConnectorError as error:
+            if error.errno not in _OF_TRAEFIK:  # the agent's own lack, as of descriptors
+                raise
+        except aiohttp.ClientError:
+            pass
+        return None
 
     async def version(self) -> tuple[int, int] | None:
         """Return the major and minor version; None for a build that does not know them."""

@@ -11,7 +11,9 @@ import msgspec
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.controller import EngineControllers
 from agent.images.new_image import ImageMaker
+from agent.ingress.hang_watch import Patience
 from agent.ingress.health_url import node_health
+from agent.ingress.path_checks import WEB_PORTS, Ingress
 from agent.ingress.request_holding import Wake
 from agent.ingress.route_applier import RouteApplier, Wanted
 from agent.ingress.task_controller import ProxyController
@@ -43,6 +45,8 @@ class ProxyTasks:
         self._network = network
         self._proxies: dict[TaskID, RouteApplier] = {}
         self._changed = asyncio.Event()
+        self._patience = Patience()
+        self._is_published = False
 
     def make(self, task: AssignedTask) -> Controller:
         if not is_proxy(task.service_name, task.container):
@@ -57,7 +61,7 @@ class ProxyTasks:
     def _proxy(self, task: TaskID) -> RouteApplier:
         if task not in self._proxies:
             self._proxies[task] = RouteApplier(
-                self._files.directory_of(task), self._network, self._wake
+                self._files.directory_of(task), self._network, self._wake, self._patience
             )
             self._changed.set()
         return self._proxies[task]
@@ -67,12 +71,27 @@ class ProxyTasks:
         """Whether Traefik has loaded the routes of the last assignments."""
         return not any(proxy.serves_old_routes for proxy in self._proxies.values())
 
+    def ingress(self) -> Ingress | None:
+        """Return what `PathChecks` should check; None without a gateway network."""
+        if (network := self._network.gateway_network) is None:
+            return None
+        serving = (proxy.serving for proxy in self._proxies.values())
+        return Ingress(
+            network=network,
+            proxy=next(filter(None, serving), None),
+            is_published=self._is_published,
+            silent_nodes=self._network.peer_probe.unreachable,
+        )
+
     async def restore(self, assignments: Assignments) -> None:
         """Restore Traefik's firewall rules from saved assignments after a restart."""
         for task in _proxy_tasks(assignments):
             await self._proxy(task.id).restore()
 
     def update(self, assignments: Assignments) -> None:
+        ports = assignments.ingress.ports
+        served = {port.published for port in ports if port.protocol == "tcp" and port.backends}
+        self._is_published = served.issuperset(WEB_PORTS)
         for gone in self._proxies.keys() - assignments.tasks.keys():
             self._proxies.pop(gone).want(None)
             self._changed.set()

@@ -7,6 +7,8 @@ outlive the agent; a restarted agent changes neither until a manager sends route
 import asyncio
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 
 import aiohttp
@@ -16,9 +18,11 @@ import structlog
 from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.default_certificate import self_signed
+from agent.ingress.hang_watch import HangWatch, Patience
 from agent.ingress.health_url import NodeHealth
 from agent.ingress.loopback import TraefikClient, open_loopback
-from agent.ingress.reload_timer import ReloadTimer
+from agent.ingress.path_checks import PAUSE_SECONDS, ServingProxy
+from agent.ingress.reload_timer import STUCK_SECONDS, ReloadTimer
 from agent.ingress.request_holding import HeldConnections, Wake
 from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
@@ -27,6 +31,7 @@ from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
 from agent.network.quic_mtu import fit_quic_handshake
 from agent.network.tcp_activity import unanswered_peers
+from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.linux.programs import NOBODY
 from shoal.model.errors import ClusterError
@@ -38,6 +43,7 @@ _log = structlog.get_logger(__name__)
 
 MOUNTED = "traefik"
 """The subdirectory of the task's directory that is mounted into Traefik."""
+_FILE = f"{MOUNTED}/ingress.yml"
 _ACCESS = "access.json"
 _FOR_TRAEFIK = ReferenceFile(uid=str(NOBODY), gid=str(NOBODY), mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
@@ -45,6 +51,8 @@ _CONNECTING_POLL_SECONDS = 0.05
 _SLOW_SECONDS = 8.0
 _CLOSE_AFTER_SECONDS = 3.0
 """How long a backend stays reachable after its route is removed, for requests in flight."""
+_NOT_LOADED = f"Traefik did not load its new routes within {STUCK_SECONDS} s and was killed"
+_HUNG = "Traefik stopped answering requests and was killed"
 
 
 class Wanted(msgspec.Struct, frozen=True):
@@ -63,11 +71,13 @@ class RouteApplier:
         wanted: the desired configuration; None until a manager has sent it.
         abandoned: this node's manager sends no routes for it, so they would become stale.
         is_starting: the routing mesh sends it no connections yet, so its routes do not matter.
-        is_stuck: a pending configuration has not loaded in time; see `ReloadTimer`.
+        why_stuck: why it must be killed; see `ReloadTimer` and `HangWatch`. Otherwise empty.
         version: Traefik's, known once it has loaded a configuration.
     """
 
-    def __init__(self, directory: Path, network: HostNetwork, wake: Wake) -> None:
+    def __init__(
+        self, directory: Path, network: HostNetwork, wake: Wake, patience: Patience
+    ) -> None:
         self._directory = directory
         self._network = network
         self._container: Container | None = None
@@ -78,6 +88,10 @@ class RouteApplier:
         # A request that got the earlier routes is still connecting to a removed backend.
         self._is_connecting = False
         self._accepted: Wanted | None = None
+        self._probe = "/loaded/nothing"  # of the last file that this agent has written
+        self._written: tuple[int, ...] = ()
+        self._is_rejected = False
+        self._hangs = HangWatch(patience)
         self._held = HeldConnections(wake)
         self._open: Backends = frozenset()
         self._closing: dict[tuple[str, int], float] = {}
@@ -86,7 +100,7 @@ class RouteApplier:
         self.wanted: Wanted | None = None
         self.abandoned = False
         self.is_starting = False
-        self.is_stuck = False
+        self.why_stuck = ""
         self.version: tuple[int, int] | None = None
 
     @property
@@ -110,6 +124,19 @@ class RouteApplier:
     def is_ready(self) -> bool:
         """Whether the running Traefik has loaded any routes, current or not."""
         return self._loaded is not None and self._loaded[0] == self._pid
+
+    @property
+    def serving(self) -> ServingProxy | None:
+        """Return its state; None unless it runs, and is neither starting nor stopping."""
+        wanted = self.wanted
+        if not self._pid or self.is_starting or self.abandoned or (wanted and wanted.stopping):
+            return None
+        return ServingProxy(
+            pid=self._pid,
+            routing=wanted.routing if wanted else None,
+            is_silent=self._hangs.is_silent,
+            has_old_routes=self._is_rejected,
+        )
 
     def want(self, wanted: Wanted | None) -> None:
         """Set the desired configuration; None if the manager sent none."""
@@ -167,7 +194,7 @@ class RouteApplier:
                 timer.tick()
             else:
                 timer = None
-        self.is_stuck = True
+        self.why_stuck = _NOT_LOADED
         self._notify()
 
     async def _configure(self) -> None:
@@ -187,8 +214,34 @@ class RouteApplier:
         if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
             await asyncio.to_thread(route_through_gateway, netns, interface)
             await asyncio.to_thread(fit_quic_handshake, netns, interface)
-        async with open_loopback(netns, self._challenges, self._held) as traefik:
+        async with (
+            open_loopback(netns, self._challenges, self._held) as traefik,
+            alongside(self._keep_asking(pid, traefik)),
+        ):
             await self._keep_configured(container.id, pid, traefik)
+
+    async def _keep_asking(self, pid: int, traefik: TraefikClient) -> None:
+        """Have Traefik killed if it hangs, and write its file again if it loses its routes."""
+
+        def may_kill() -> bool:  # only a manager replaces it; reloads have their own timer
+            return self.wanted is not None and not self.is_starting and not self.is_behind
+
+        while True:
+            await asyncio.sleep(PAUSE_SECONDS)
+            probe, was_behind = self._probe, self.is_behind
+            status = await self._hangs.answer(pid, partial(traefik.status_of, probe), may_kill)
+            if status is None:
+                self.why_stuck = _HUNG
+                self._notify()
+                return
+            if was_behind or self.is_behind or probe != self._probe or not self.is_ready:
+                continue
+            has_routes = status == HTTPStatus.IM_A_TEAPOT
+            self._is_rejected &= not has_routes
+            if self._file_version() != self._written or not (has_routes or self._is_rejected):
+                _log.warning("Traefik has lost its routes", status=status)
+                self._is_loading = True
+                self._notify()
 
     async def _keep_configured(self, container: str, pid: int, traefik: TraefikClient) -> None:
         while pid == self._pid:
@@ -241,7 +294,8 @@ class RouteApplier:
         is_superseded = written is wanted and wanted != self.wanted  # the next load follows
         if not is_superseded and not self.is_starting:
             await self._wait_for_entry_points(pid, traefik, written)
-        if written != wanted:
+        self._is_rejected = written != wanted
+        if self._is_rejected:
             _log.warning("Traefik may reject its new routes: see its log", container=container)
             await asyncio.to_thread(self._write, wanted)  # in case it was only slow
         if not self.is_ready:
@@ -291,8 +345,17 @@ class RouteApplier:
         )
         # Traefik reloads on every event in its directory; a rename is a single event.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)
-        os.replace(self._directory / "next", self._directory / MOUNTED / "ingress.yml")
+        os.replace(self._directory / "next", self._directory / _FILE)
+        self._probe, self._written = file.probe, self._file_version()
         return file.probe
+
+    def _file_version(self) -> tuple[int, ...]:
+        """Return what changes if another program edits Traefik's file."""
+        try:
+            found = (self._directory / _FILE).stat()
+        except FileNotFoundError:
+            return ()
+        return found.st_ino, found.st_size, found.st_mtime_ns
 
     async def _update_firewall(self, container: str, needed: Backends) -> None:
         """Open the firewall for `needed` backends, and close it for expired ones."""

@@ -1,9 +1,9 @@
 """The task controller for Traefik, which differs from other tasks as follows.
 
 The agent chooses the binary and its flags. The task counts as running, and receives
-connections, only after Traefik has loaded its routes; it fails if Traefik stops loading them.
-Shutdown waits for all clients to disconnect, since their websockets go to tasks that keep
-running.
+connections, only after Traefik has loaded its routes; it fails if Traefik stops loading them
+or hangs. Shutdown waits for all clients to disconnect, since their websockets go to tasks that
+keep running.
 """
 
 import asyncio
@@ -20,7 +20,6 @@ from agent.engine.connection_draining import wait_for_connections
 from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
-from agent.ingress.reload_timer import STUCK_SECONDS
 from agent.ingress.route_applier import MOUNTED, RouteApplier
 from agent.ingress.traefik_binary import find_program
 from agent.ingress.traefik_config import DIRECTORY, flags_with
@@ -42,7 +41,6 @@ The shares are not in the spec, so that an upgrade restarts no Traefik.
 """
 _PROGRAM = "/traefik"
 _OLD_MANAGER = "this node's manager sends no routes: upgrade all managers"
-_STUCK = f"Traefik did not load its new routes within {STUCK_SECONDS} s and was killed"
 
 
 class ProxyController:
@@ -129,16 +127,18 @@ class ProxyController:
 
     async def wait(self) -> bool:
         proxy = self._proxy
-        ended = await self._until(lambda: proxy.abandoned or proxy.is_stuck, self._engine.wait)
+        ended = await self._until(
+            lambda: proxy.abandoned or bool(proxy.why_stuck), self._engine.wait
+        )
         if ended is None:  # failing makes the routing mesh use nodes with current routes
-            await self._fail(_STUCK if proxy.is_stuck else _OLD_MANAGER)
+            await self._fail(proxy.why_stuck or _OLD_MANAGER)
         return bool(ended)
 
     async def shutdown(self) -> None:
         container = self._engine.find_container()
         if container is not None:
             await self._until(
-                lambda: self._is_off() or self._proxy.is_stuck,
+                lambda: self._is_off() or bool(self._proxy.why_stuck),
                 lambda: wait_for_connections(container, math.inf),
             )
         await self._stop()
@@ -157,7 +157,7 @@ class ProxyController:
         return self._engine.state()
 
     async def _stop(self) -> None:
-        if self._proxy.is_stuck:  # stopping tasks wait for it to exit
+        if self._proxy.why_stuck:  # stopping tasks wait for it to exit
             await self._engine.kill()
         await self._engine.shutdown()
         self._proxy.follow(None)

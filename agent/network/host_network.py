@@ -109,6 +109,10 @@ class HostNetwork:
         """Return the names of the cluster's networks by id, as managers assigned them."""
         return self._network_names
 
+    @property
+    def gateway_network(self) -> GatewayNetwork | None:
+        return self._gateway_network
+
     async def wait_for_network(self, network: str) -> None:
         """Wait until managers have assigned a cluster network, by id, to this host."""
         while network not in self._network_names:

@@ -58,7 +58,7 @@ def servers_of(
             continue
         spec, own = _as_started(service, task, backend, server)
         port = own.get("port") or _default_port(view, spec, task)
-        address = _address(view, task)
+        address = task_address(view, task)
         if port == 0 or not address:
             found.problem = _NO_PORT if address else _NO_ADDRESS
         elif port is not None:
@@ -91,7 +91,8 @@ def _as_started(
     return service.spec, server
 
 
-def _address(view: View, task: Task) -> str:
+def task_address(view: View, task: Task) -> str:
+    """Return the IP address at which the ingress reaches a task; "" if there is none."""
     node = view.node(task.node_id) if task.node_id is not None else None
     if node is not None and is_on_host_network(task_with_network(view, task).spec):
         return bracketed(node.addr)
@@ -156,7 +157,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     uses_host_network = is_on_host_network(task_with_network(view, task).spec)
     return RoutedPorts(
         ports=tuple(sorted(ports)),
-        host_address=_address(view, task).strip("[]") if uses_host_network else "",
+        host_address=task_address(view, task).strip("[]") if uses_host_network else "",
         in_update=task.service_id != service.id
         or (service.update is not None and not rolls_back(service)),
     )

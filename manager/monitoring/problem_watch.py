@@ -17,6 +17,7 @@ from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
+from manager.monitoring.firewall_findings import FirewallFindings
 from manager.monitoring.host_usages import HostUsages
 from manager.monitoring.partial_apps import PartialApps
 from manager.monitoring.problems.diagnosis import diagnose
@@ -63,6 +64,7 @@ class ProblemWatch:
         self._view = operations.memory
         self._clock = clock
         self._outputs = TaskOutputs(agents, eager=eager)
+        self._firewalls = FirewallFindings(self._view, partial(agent_http.get, agents))
         self._loops = CrashLoops(operations.audit)
         self._partial = PartialApps(self._view)
         # Held during a diagnosis, so that a second caller reuses the result.
@@ -134,6 +136,7 @@ class ProblemWatch:
                 [task for task in witnesses if task and task.node_id in answering]
             )
             await self._loops.update(suspects, now)
+            await self._firewalls.update(self.hosts.usages, answering)
             facts = Facts(
                 now=now,
                 eager=self._is_eager,
@@ -143,6 +146,7 @@ class ProblemWatch:
                 unreported=self.hosts.unreported,
                 usages=dict(self.hosts.usages),
                 clock_problems=self._operations.clock_reports.current(),
+                firewalls=self._firewalls.found,
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
                 loop_starts=self._loops.starts,

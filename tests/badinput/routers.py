@@ -10,6 +10,7 @@ from agent.api.build.buildkit import BuildKitHandlers
 from agent.api.build.handlers import BuildHandlers
 from agent.api.cluster import ClusterGateway
 from agent.api.floating_ip import FloatingIPHandlers
+from agent.api.host_firewalls import HostFirewallHandlers
 from agent.api.log_search import LogSearchHandler
 from agent.api.machine import MachineHandlers
 from agent.api.mesh import MeshHandlers
@@ -22,6 +23,7 @@ from agent.audit.recorder import Recorder
 from manager.api.app import cluster_api
 from manager.api.containers import ContainerHandlers
 from shoal.common.engine_http.router import Router
+from shoal.common.host.config import HostConfig
 from tests.upgrade.routes import with_handlers
 
 FORWARDERS = (
@@ -65,6 +67,7 @@ def _agent_router(nothing: Any) -> Router:
         RestoreHandlers(nothing, nothing, nothing, Path()),
         MeshHandlers(nothing, nothing),
         FloatingIPHandlers(nothing),
+        HostFirewallHandlers(HostConfig()),
         QuorumHandlers(nothing, nothing),
         MachineHandlers(nothing, nothing, nothing),
         Recorder(nothing, "", nothing, nothing),

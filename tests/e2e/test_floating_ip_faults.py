@@ -4,7 +4,7 @@ import os
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -163,13 +163,16 @@ def test_stopped_holder_yields_once_another_node_can_serve(lan: Lan) -> None:
     second = other(lan, first)
     traefik = pid_of(lan.cluster, second, "shoal-ingress")
     with stopped(lan, first):
+        lan.set_availability(second, "pause")  # its agent kills it, but no new task starts
         os.kill(traefik, signal.SIGSTOP)
         try:
             await_problem(lan, f"is held by {first}, which is down")
             assert f"is held by {first}." in lan.shoal("ingress", "status", status=None)
             assert lan.holders() == [first]
         finally:
-            os.kill(traefik, signal.SIGCONT)
+            with suppress(ProcessLookupError):
+                os.kill(traefik, signal.SIGCONT)
+            lan.set_availability(second, "active")
         assert lan.holder_after(first) == second
         lan.await_site()
         with stopped(lan, second):

@@ -1,7 +1,6 @@
 """Sends and receives the ICMP echoes of hellos and MTU probes. Never blocks; needs root."""
 
 import contextlib
-import ctypes
 import socket
 import struct
 from collections.abc import Iterator
@@ -9,15 +8,13 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from shoal.common.linux import ping
+from shoal.common.linux.socket_filter import DROP, Instruction, attach_filter
 from shoal.model.errors import Unavailable
 
 HEADERS = 32
 """The bytes of a packet before its payload: IP, ICMP and the socket's tag."""
-_SO_ATTACH_FILTER, _SO_TIMESTAMP = 26, 29
+_SO_TIMESTAMP = 29
 _TIMEVAL = struct.Struct("ll")
-_INSTRUCTION = struct.Struct("HBBI")
-_Instruction = tuple[int, int, int, int]
-_DROP = (0x06, 0, 0, 0)
 _ETHERTYPE_IPV4 = 0x0800
 _MAX_PACKET = 2048
 _MAX_BURST = 1024
@@ -46,12 +43,12 @@ class EchoSocket:
         with contextlib.ExitStack() as stack:
             self._sender = stack.enter_context(ping.open_socket())
             self._sender.setblocking(False)
-            _attach_filter(self._sender, (_DROP,))
+            attach_filter(self._sender, (DROP,))
             self._receiver = stack.enter_context(
                 socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
             )
             self._receiver.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
-            _attach_filter(self._receiver, _only_tagged(tag))
+            attach_filter(self._receiver, _only_tagged(tag))
             try:
                 self._receiver.bind((device, _ETHERTYPE_IPV4))
             except OSError as error:
@@ -90,7 +87,7 @@ class EchoSocket:
         return Unavailable(f"cannot use the WireGuard device {self._device}: {error.strerror}")
 
 
-def _only_tagged(tag: bytes) -> tuple[_Instruction, ...]:
+def _only_tagged(tag: bytes) -> tuple[Instruction, ...]:
     return (
         (0x30, 0, 0, 9),  # A = protocol
         (0x15, 0, 4, socket.IPPROTO_ICMP),  # drop unless it is ICMP
@@ -98,12 +95,5 @@ def _only_tagged(tag: bytes) -> tuple[_Instruction, ...]:
         (0x40, 0, 0, 8),  # A = the word after the ICMP header
         (0x15, 0, 1, int.from_bytes(tag)),  # drop unless it is the tag
         (0x06, 0, 0, _MAX_PACKET),  # accept
-        _DROP,
+        DROP,
     )
-
-
-def _attach_filter(target: socket.socket, program: tuple[_Instruction, ...]) -> None:
-    """Attach a classic BPF program."""
-    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*row) for row in program))
-    argument = struct.pack("HP", len(program), ctypes.addressof(code))
-    target.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, argument)

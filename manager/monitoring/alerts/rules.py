@@ -22,6 +22,7 @@ from shoal.model.api.problems import (
     OF_CRON_RUN,
     OF_GIT,
     OF_HOST,
+    OF_INGRESS_PATH,
     OF_UPDATE,
     ON_ONE_NODE,
     PARTLY_UPDATED,
@@ -47,7 +48,7 @@ _RISKS = (
 """Risks to a service or its data, which say nothing about whether the service works."""
 _RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE, OF_CRON_RUN)
 _UNREACHABLE = "unreachable/"
-_FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/")
+_FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/", OF_INGRESS_PATH)
 """With a node's ID, the start of the IDs of problems that only its report shows."""
 _MAX_TEXT = 1000
 

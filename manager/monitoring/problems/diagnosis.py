@@ -27,6 +27,7 @@ from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.host_reports import reported_problems
+from manager.monitoring.problems.ingress_paths import broken_paths, closed_task_ports
 from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.missing_reports import missing_reports
@@ -143,7 +144,14 @@ def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]
     yield from ingress.missing_ingress(view)
     yield from floating_ip_problems(view, facts)
     yield from ingress.forgeable_addresses(view)
-    yield from ingress.failing_routes(view, facts, broken | {r.service for r in facts.routes})
+    yield from (paths := list(broken_paths(view, facts, broken)))
+    explained = broken | {route.service for route in facts.routes} | _services_of(paths)
+    yield from (failing := list(ingress.failing_routes(view, facts, explained)))
+    yield from closed_task_ports(view, facts, explained | _services_of(failing))
+
+
+def _services_of(problems: Iterable[Problem]) -> set[str]:
+    return {name for problem in problems for name in problem.services}
 
 
 def _by_cause(

@@ -7,8 +7,9 @@ from typing import Any
 
 from shoal.cli.doctor.finding import Finding, Level, problem, warning
 from shoal.cli.doctor.mesh_firewall import judge_input, ufw_commands
-from shoal.cli.doctor.network import judge_rules, without_opened_tables
+from shoal.cli.doctor.network import as_finding
 from shoal.common.host.config import HostConfig
+from shoal.common.host.firewall_rules import judge_rules, without_opened_tables
 from shoal.common.host.mesh_file import mesh_device
 
 _FINAL_DROP = re.compile(r"-A \S+( -m comment --comment (\S+|\".*\"))? -j (DROP|REJECT)\b")
@@ -31,7 +32,7 @@ def firewall_findings(listings: Mapping[str, str], mesh_port: int | None) -> Ite
         findings = judge_input(opened, config, mesh_port, "")
         yield from (finding for finding in findings if finding.level is not Level.PROBLEM)
     vxlan_port = None if mesh_port else config.vxlan_port
-    yield from judge_rules(closed, config.link_prefix, vxlan_port)
+    yield from map(as_finding, judge_rules(closed, config.link_prefix, vxlan_port))
 
 
 def _nft_objects(listing: str, *, has_iptables: bool) -> list[Mapping[str, Any]]:

@@ -5,8 +5,8 @@ from typing import Any
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem, warning
 from shoal.cli.doctor.mesh import own_port
-from shoal.cli.doctor.network import BaseChain, accepts, dropping_chains, drops
 from shoal.common.host.config import HostConfig
+from shoal.common.host.firewall_rules import BaseChain, accepts, dropping_chains, drops
 from shoal.common.host.mesh_file import mesh_device
 from shoal.model.formats.addresses import without_prefix
 from shoal.model.public_addresses import public_addresses

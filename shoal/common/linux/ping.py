@@ -63,10 +63,10 @@ def _replied(raw_socket: socket.socket, address: str) -> bool:
 def request(identifier: int, data: bytes) -> bytes:
     """Return an echo request, without its IP header."""
     header = _HEADER.pack(REQUEST, 0, 0, identifier, 1)
-    return _HEADER.pack(REQUEST, 0, _checksum(header + data), identifier, 1) + data
+    return _HEADER.pack(REQUEST, 0, checksum(header + data), identifier, 1) + data
 
 
-def _checksum(data: bytes) -> int:
+def checksum(data: bytes) -> int:
     """Return the checksum of internet protocols (RFC 1071)."""
     data += b"\0" * (len(data) % 2)
     total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))

@@ -3,6 +3,7 @@
 from datetime import datetime
 
 from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.ingress_checks import IngressReport
 from shoal.model.formats.json_names import SwarmJSON
 
 USAGE_SECONDS = 2.0
@@ -75,6 +76,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     failing_log_servers: tuple[FailingLogServer, ...] = ()
     problems: tuple[HostProblem, ...] = ()
     oom_kills: tuple[TaskOomKills, ...] = ()
+    ingress: IngressReport = IngressReport()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

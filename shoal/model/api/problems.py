@@ -98,7 +98,8 @@ class ProblemKind(StrEnum):
     volume](docs/concepts/volumes.md#anonymous-volumes).
     """
     ROUTE = "route"
-    """A route's [requests fail](docs/reference/problems.md#failing-requests), or [the ingress
+    """A route's [requests fail](docs/reference/problems.md#failing-requests), [the ingress
+    does not answer or reach a task](docs/reference/problems.md#checks-of-the-ingress), or [it
     is misconfigured](docs/reference/problems.md#routes).
     """
     CERTIFICATE = "certificate"
@@ -142,6 +143,8 @@ OF_GIT = "git/"
 """With `APP/` and a commit or `source`, the ID of a problem of a deploy from git."""
 OF_HOST = "on-host/"
 """With a node's ID and `/`, the start of the IDs of the problems that its host reports."""
+OF_INGRESS_PATH = "ingress-path/"
+"""With a node's ID, the ID of the problem that requests do not get to it or through it."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 

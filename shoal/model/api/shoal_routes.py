@@ -610,6 +610,8 @@ HOST_STORE_DIGEST = Route("GET", "/shoal/v1/host/store/digest", ADMIN, stream=Tr
 VOLUME_SEED_STATE = Route("GET", "/shoal/v1/volume/seed", ADMIN, stream=True)
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 HOST_ADDRESSES = Route("GET", "/shoal/host-addresses", ADMIN)
+# Answers the `FirewallFinding`s of `shoal doctor`
+HOST_FIREWALLS = Route("GET", "/shoal/host-firewalls", ADMIN)
 FLOATING_IP_REPORT = Route("GET", "/shoal/floating-ip", ADMIN)
 # GETs the URL of a service from the sides of its canary; answers the statuses by side
 CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)

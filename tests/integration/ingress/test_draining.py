@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import aiohttp
 import pytest
 
+from agent.ingress.hang_watch import Patience
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.route_applier import MOUNTED, RouteApplier, Wanted
 from agent.network.tcp_activity import unanswered_peers
@@ -32,7 +33,7 @@ def traefik(tmp_path: Path) -> Iterator[Traefik]:
 @pytest.fixture
 async def route(traefik: Traefik) -> AsyncIterator[Route]:
     """Yield a function that routes x.test to a port, and returns when `Applied` is due."""
-    proxy = RouteApplier(traefik.directory, AsyncMock(), AsyncMock())
+    proxy = RouteApplier(traefik.directory, AsyncMock(), AsyncMock(), Patience())
     proxy.follow(Mock(state=Mock(pid=os.getpid())))
 
     async def apply(port: int, *others: ServiceSpec) -> None:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from yarl import URL
 
 from agent.ingress.default_certificate import self_signed
+from agent.ingress.hang_watch import Patience
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.route_applier import MOUNTED, RouteApplier, Wanted
 from agent.ingress.traefik_config import HOLD_PORT, configuration_of, flags_with
@@ -396,7 +397,7 @@ async def test_rejected_config_keeps_last_routes_with_new_tasks(
     good = Apps(labelled("x", f"x.test:{a}"), labelled("y", f"y.test:{a}")).table().routing
     bad = Apps(labelled("x", f"x.test:{b}")).table().routing
     bad.http["middlewares"] = {"odd": {"nosuch": {"option": 1}}}
-    proxy = RouteApplier(traefik.directory, AsyncMock(), AsyncMock())
+    proxy = RouteApplier(traefik.directory, AsyncMock(), AsyncMock(), Patience())
     proxy.follow(Mock(state=Mock(pid=1)))
     async with aiohttp.ClientSession(f"http://127.0.0.1:{traefik.ports['local']}") as session:
         for routing in (good, bad):

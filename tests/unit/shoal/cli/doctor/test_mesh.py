@@ -2,12 +2,12 @@
 
 import pytest
 
-from shoal.cli.doctor import addresses, mesh, mesh_firewall, network
+from shoal.cli.doctor import addresses, mesh, mesh_firewall
 from shoal.cli.doctor.finding import Finding, Level
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import PortOwner
 from tests.mesh_statuses import at_home, mesh_status, server, with_member
-from tests.unit.shoal.cli.doctor.test_network import listed
+from tests.unit.shoal.cli.doctor.test_network import judge_rules, listed
 
 A, B, C = server("a", 1), server("b", 2), server("c", 3)
 X, Y = at_home("x", 11), at_home("y", 12)
@@ -62,7 +62,7 @@ def firewall_findings(table: str, rules: str, chains: str = "") -> list[Finding]
     base = f"chain input {{ type filter hook input priority 0; policy drop; {rules} }}"
     objects = listed(f"table inet {table} {{ {chains} {base} }}")
     return [
-        *network.judge_rules(objects, "shoal", None),
+        *judge_rules(objects, "shoal", None),
         *mesh_firewall.judge_input(objects, HostConfig(address="127.0.0.1"), 51822, SUBNET),
     ]
 

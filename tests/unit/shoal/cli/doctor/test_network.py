@@ -11,7 +11,16 @@ import pytest
 
 from shoal.cli.doctor import network
 from shoal.cli.doctor.finding import Level
+from shoal.common.host import firewall_rules
 from shoal.common.host.config import HostConfig
+
+
+def judge_rules(*arguments: Any):
+    return map(network.as_finding, firewall_rules.judge_rules(*arguments))
+
+
+def judge_legacy(*arguments: Any):
+    return map(network.as_finding, firewall_rules.judge_legacy(*arguments))
 
 
 def listed(rules: str) -> list[Mapping[str, Any]]:
@@ -43,7 +52,7 @@ DROPPING = (
     ],
 )
 def test_chain_dropping_forwarded_packets_is_reported(rules: str) -> None:
-    (found,) = network.judge_rules(listed(rules), "shoal", 4789)
+    (found,) = judge_rules(listed(rules), "shoal", 4789)
     assert found.level is Level.PROBLEM
     assert "guard fw` drops forwarded" in found.says
     assert "guard fw iifname" in found.helps
@@ -64,25 +73,25 @@ def test_chain_dropping_forwarded_packets_is_reported(rules: str) -> None:
     ],
 )
 def test_chain_accepting_shoal_traffic_is_not_reported(rules: str) -> None:
-    assert list(network.judge_rules(listed(rules), "shoal", 4789)) == []
+    assert list(judge_rules(listed(rules), "shoal", 4789)) == []
 
 
 @pytest.mark.root
 def test_input_chain_blocking_vxlan_is_reported() -> None:
     chain = "table inet g { chain i { type filter hook input priority 0; policy drop; %s } }"
-    (found,) = network.judge_rules(listed(chain % "tcp dport 22 accept;"), "shoal", 4789)
+    (found,) = judge_rules(listed(chain % "tcp dport 22 accept;"), "shoal", 4789)
     assert found.level is Level.WARNING
     assert "UDP port 4789" in found.says
     passing = listed(chain % "udp dport 4789 accept;")
-    assert list(network.judge_rules(passing, "shoal", 4789)) == []
+    assert list(judge_rules(passing, "shoal", 4789)) == []
 
 
 def test_legacy_iptables_drop_policy_is_reported() -> None:
-    (found,) = network.judge_legacy("iptables-legacy", "-P FORWARD DROP", "shoal")
+    (found,) = judge_legacy("iptables-legacy", "-P FORWARD DROP", "shoal")
     assert "iptables-legacy" in found.says
     marked = "-P FORWARD DROP\n-A DOCKER-USER -m comment --comment shoal_shoal -j ACCEPT"
-    assert list(network.judge_legacy("iptables-legacy", marked, "shoal")) == []
-    assert list(network.judge_legacy("iptables-legacy", "-P FORWARD ACCEPT", "shoal")) == []
+    assert list(judge_legacy("iptables-legacy", marked, "shoal")) == []
+    assert list(judge_legacy("iptables-legacy", "-P FORWARD ACCEPT", "shoal")) == []
 
 
 def test_a_new_host_needs_no_ipv6_forwarding() -> None:
@@ -108,7 +117,7 @@ def test_legacy_mark_uses_shortened_prefix_of_long_instance_name() -> None:
     config = HostConfig(instance="warehouse")
     assert len(config.link_prefix) == 6
     marked = f"-P FORWARD DROP\n-A X -m comment --comment shoal_{config.link_prefix} -j ACCEPT"
-    assert list(network.judge_legacy("iptables-legacy", marked, config.link_prefix)) == []
+    assert list(judge_legacy("iptables-legacy", marked, config.link_prefix)) == []
 
 
 UFW = """table ip filter {
@@ -121,11 +130,11 @@ UFW = """table ip filter {
 
 @pytest.mark.root
 def test_ufw_gets_ufw_advice_and_its_allow_rules_count() -> None:
-    routes, port = network.judge_rules(listed(UFW % ("", "")), "shoal", 4789)
+    routes, port = judge_rules(listed(UFW % ("", "")), "shoal", 4789)
     assert "`ufw route allow in on shoal-+`" in routes.helps
     assert "`ufw allow proto udp" in port.helps
     allowed = UFW % ('iifname "shoal-*" accept;', "udp dport 4789 accept;")
-    assert not list(network.judge_rules(listed(allowed), "shoal", 4789))
+    assert not list(judge_rules(listed(allowed), "shoal", 4789))
 
 
 def install_warnings(rules: str) -> str:
