@@ -226,7 +226,11 @@ class AssignmentSender:
             session.wake()
 
     async def send(self, session: AgentSession, write: Write) -> None:
-        """Send a session its messages whenever it is woken, until cancelled."""
+        """Send a session its messages whenever it is woken, until cancelled.
+
+        Each stamp has a revision at which the node has a session; `earlier_state` needs that.
+        """
+        await self._sessions.wait_for_key(session)
         while True:
             if session.stale:
                 await self._prepare(session)

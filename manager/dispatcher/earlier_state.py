@@ -7,16 +7,17 @@ node's newer data. So the refusal is stored, and lasts until an admin forces a n
 import structlog
 from msgspec.structs import replace
 
-from manager.store.codec import encode_object
-from manager.store.keys import LEADER_KEY, ROOT, object_key
+from manager.store.codec import decode, encode_object
+from manager.store.keys import LEADER_KEY, ROOT, object_key, session_key
 from manager.store.kv import KV, Compacted, DeleteRange, ModRevisionIs, Put
 from manager.store.memory import Memory
-from manager.view import View, incarnation_of
+from manager.view import View, incarnation_of, managers_in
 from shoal.common.clock import Clock
 from shoal.model.assignment import Stamp
 from shoal.model.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.objects import Node
 from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
@@ -48,7 +49,7 @@ class StampCheck:
         is_recreated = applied.incarnation > incarnation
         record = self._record(node, applied)
         if self._manager not in record.managers:
-            if not is_recreated and await self._is_in_history(applied):
+            if not is_recreated and await self._is_in_history(node, applied):
                 return
             await self._store(node, applied)
         cause = f"{CAUSE}, {_RECREATED}" if is_recreated else CAUSE
@@ -58,16 +59,37 @@ class StampCheck:
         )
         raise Unavailable(Why.EARLIER_STATE(detail=detail).text, retry_after=_RETRY_SECONDS)
 
-    async def _is_in_history(self, applied: Stamp) -> bool:
-        """Whether the store has reached the stamp's revision, and under the same leader."""
+    async def _is_in_history(self, node: NodeID, applied: Stamp) -> bool:
+        """Whether the store has reached the stamp's revision, and could have issued it then."""
         if applied.revision > self._memory.revision:
             present = await self._kv.range(LEADER_KEY, count_only=True)
             if applied.revision > present.revision:
                 return False
             await self._memory.wait_for(applied.revision)
-        if not applied.revision or applied.epoch == self._memory.epoch:
+        if not applied.revision:
+            return True
+        if await self._was_lost_at(node, applied.revision):
+            return False
+        if applied.epoch == self._memory.epoch:
             return True
         return await self._epoch_at(applied.revision) in (None, applied.epoch)
+
+    async def _was_lost_at(self, node: NodeID, revision: int) -> bool:
+        """Whether the node had no session at a revision, and has not been connected since.
+
+        Only the single manager asks: others may be older than 0.6, and stamp assignments
+        before their memory shows the session.
+        """
+        known = self._memory.node(node)
+        if known is None or known.lost_since is None or len(managers_in(self._memory)) > 1:
+            return False
+        try:
+            if (await self._kv.range(session_key(node).encode(), revision=revision)).kvs:
+                return False
+            found = await self._kv.range(f"{ROOT}node/{node}".encode(), revision=revision)
+        except Compacted:
+            return False
+        return any(decode(kv.value, Node).lost_since == known.lost_since for kv in found.kvs)
 
     async def _epoch_at(self, revision: int) -> int | None:
         """Return the leader's epoch at a revision; None if there was none, or it is unknown."""

@@ -321,6 +321,10 @@ class Sessions:
         """Wait until memory has all that the store's quorum has written."""
         await self._barrier.wait()
 
+    async def wait_for_key(self, session: AgentSession) -> None:
+        """Wait until memory shows that a session has opened."""
+        await self._memory.wait_for(session.revision)
+
     async def leave(self, node: NodeID) -> None:
         """Record that the node left the cluster, and close its session if it is here.
 

@@ -1,6 +1,7 @@
 """A manager whose store has returned to a snapshot refuses the nodes that have newer state."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -9,7 +10,7 @@ from manager.membership.force_new_cluster import new_incarnation
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.election import Candidate
-from manager.store.keys import LEADER_KEY
+from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from shoal.model.assignment import Stamp
 from shoal.model.earlier_state import FORCE_COMMAND, NodeAhead
@@ -17,7 +18,7 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node, NodeReport
 from shoal.model.stored_causes import Why, parse_cause
-from tests.unit.manager.dispatcher.simulated_managers import CLOCK, World, world
+from tests.unit.manager.dispatcher.simulated_managers import CLOCK, Agent, World, until, world
 
 pytestmark = pytest.mark.looptime
 
@@ -138,3 +139,51 @@ async def test_refusal_by_one_manager_does_not_bind_another():
         await refusal(made, applied)
         await work(made)
         await register(made, applied, "m2")
+
+
+async def lose(made: World) -> None:
+    if made.memory.node(W1) is None:
+        await made.commit(Node(id=W1))
+    await made.commit(replace(made.memory.node(W1), lost_since=CLOCK.now()), new=False)
+
+
+async def test_node_that_was_lost_at_its_revision_is_refused_although_the_epochs_are_equal():
+    """A manager that starts twice from one snapshot is elected at the same revision."""
+    async with world(1, 1) as made:
+        epoch = await elect(made)
+        await lose(made)
+        applied = Stamp(incarnation=1, epoch=epoch, revision=await work(made))
+        await work(made)
+        assert await refusal(made, applied)
+
+
+async def test_lost_node_is_admitted_again_after_a_session_that_no_leader_has_seen():
+    async with world(1, 1) as made:
+        await elect(made)
+        await lose(made)
+        agent = made.agents[W1] = Agent(W1)
+        await made.connect(agent, "m1")
+        await until(lambda: bool(agent.stamps))
+        agent.hang_up()
+        await until(lambda: made.memory.node(W1).session is None)
+        await register(made, agent.stamps[-1])
+
+
+async def test_stamp_of_an_older_manager_from_just_before_a_session_is_admitted():
+    async with world(1, 1) as made:
+        epoch = await elect(made)
+        await lose(made)
+        applied = Stamp(incarnation=1, epoch=epoch, revision=made.memory.revision)
+        later = replace(made.memory.node(W1), lost_since=CLOCK.now() + timedelta(days=1))
+        await made.commit(later, new=False)
+        await register(made, applied)
+
+
+async def test_session_whose_key_is_gone_ends_before_it_gets_a_later_stamp():
+    async with world(1, 1) as made:
+        await made.add(agent := Agent(W1), "m1")
+        await until(lambda: bool(agent.stamps))
+        gone_at = await write(made, DeleteRange(session_key(W1).encode()))
+        await made.task("t1", W1)
+        await until(lambda: made.managers["m1"].sessions.of(W1) is None)
+        assert agent.stamps[-1].revision < gone_at
