@@ -1,6 +1,7 @@
 """The table of the loops that run as long as the agent. `agent.loops` runs them."""
 
 import asyncio
+import shutil
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from functools import partial
@@ -8,6 +9,7 @@ from functools import partial
 import msgspec
 
 from agent.api.listeners.managers_api import ManagersApi
+from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.cluster.hung_manager import watch_manager
 from agent.disk.damage_review import DamageReview
 from agent.disk.disk_watch import DiskWatch
@@ -15,6 +17,7 @@ from agent.engine.container_shares import watch_container_shares
 from agent.engine.unwatched_containers import report_unwatched
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_app_images import OldAppImages
+from agent.image_cleanup.old_build_caches import OldBuildCaches
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
 from agent.image_cleanup.unused_project_files import UnusedProjectFiles
 from agent.images.repair import ImageRepair
@@ -84,11 +87,20 @@ def _image_cleanup(parts: AgentParts) -> list[Loop]:
         config.host.reclaim_images_at or 0,
         partial(disk_usage_percent, config.images),
     )
-    old = OldAppImages(images, removal, deletes_pulled=config.host.reclaim_images_at != 0)
+    reclaims = config.host.reclaim_images_at != 0
+    old = OldAppImages(images, removal, deletes_pulled=reclaims)
     unused = UnusedProjectFiles(images, removal, parts.clock)
+    caches = OldBuildCaches(
+        BuildCacheUsage(parts.builds.cache_mounts, images, parts.clock),
+        lambda: shutil.disk_usage(config.state).total,
+        is_on=reclaims,
+    )
     return [
         Loop("image garbage collection", collector.run),
         Loop("image repair", ImageRepair(images, HostProblems(config.run)).run),
+        Loop(
+            "old build caches", partial(check_periodically, caches.check, "caches"), period=600
+        ),
         Loop("old app images", partial(check_periodically, old.check, "images"), period=600),
         Loop(
             "uploaded project files",

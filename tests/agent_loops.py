@@ -22,6 +22,7 @@ LOOPS = {
     "API for managers": "ManagersApi.run ManagersApi.guard",
     "image garbage collection": "ImageGarbageCollector.check",
     "image repair": "ImageRepair.run ImageRepair.repair",
+    "old build caches": "check_periodically OldBuildCaches.check",
     "old app images": "check_periodically OldAppImages.check",
     "uploaded project files": "check_periodically UnusedProjectFiles.check",
     "disks": "DiskWatch.run run_in_dedicated_thread",

@@ -31,6 +31,7 @@ from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument
 _DIRECTORY = "execs"
 _START_SECONDS = 10.0
 _ENDED_KEPT = 64  # finished execs kept per container
+_UNSTARTED_KEPT = 1000  # the same for execs whose clients have not started them
 
 _log = structlog.get_logger(__name__)
 
@@ -133,7 +134,7 @@ class Execs(TaskOwner):
         if requested.user:  # reports an unknown user now, not only at the start
             request = ExecRequest(args=requested.cmd)
             await self._preparer.exec_process(container, request, requested.user)
-        self._drop_ended(container)
+        self._drop_old(container)
         exec_id = new_hex_id()
         self._execs[exec_id] = Exec(exec_id, container, requested)
         container.execs.add(exec_id)
@@ -293,10 +294,12 @@ class Execs(TaskOwner):
             _log.warning("exec's record not removed", exec=instance.id, reason=str(error))
         self._publish(instance, "exec_die", exitCode=str(instance.exit_code))
 
-    def _drop_ended(self, container: Container) -> None:
+    def _drop_old(self, container: Container) -> None:
         ended = [instance for instance in self._of(container) if instance.exit_code is not None]
         ended.sort(key=lambda instance: instance.ended_at)
-        for instance in ended[:-_ENDED_KEPT]:
+        own = (instance for instance in self._execs.values() if instance.container is container)
+        unstarted = [one for one in own if not one.started and one.exit_code is None]
+        for instance in (*ended[:-_ENDED_KEPT], *unstarted[: 1 - _UNSTARTED_KEPT]):
             container.execs.discard(instance.id)
             del self._execs[instance.id]
         gone = [key for key, instance in self._execs.items() if instance.container.removed]

@@ -107,7 +107,7 @@ class OtherHosts:
         try:
             yield await cluster.last_copies(digests)
         finally:
-            self._leaving.subtract(digests)
+            self._leaving -= Counter(digests)
 
     async def is_elsewhere(self, digest: str) -> bool:
         """Whether another host has an image."""

@@ -10,6 +10,7 @@ from shoal.common.clock import monotonic
 from shoal.model.formats.registry_auth import RegistryAuth
 
 FAILURES = 2
+COUNTED_IMAGES = 1000
 TRUSTED_SECONDS = 24 * 3600.0
 """How long a verified image is not read again, however often its tasks fail."""
 
@@ -45,6 +46,8 @@ class Suspects:
         if suspect.image_id in self._taken_at:
             return
         self._failures[suspect.image_id] += 1
+        if len(self._failures) > COUNTED_IMAGES:
+            del self._failures[next(iter(self._failures))]
         if self._failures[suspect.image_id] >= FAILURES:
             self._waiting[suspect.image_id] = suspect
             self.wake.set()

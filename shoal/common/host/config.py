@@ -81,10 +81,10 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             `engine.labels.disk==ssd`.
         generic_resources: Named or counted resources that services can reserve. Example:
             `["gpu=UUID1", "ssd=3"]`.
-        reclaim_images_at: Disk usage (%) at which Shoal deletes build cache mounts unused for
-            two days, and all unused images that a registry still has. With `0`, it also keeps
-            the [old images that it pulled for apps](docs/reference/retention.md#images).
-            Default: no threshold.
+        reclaim_images_at: Disk usage (%) that triggers image cleanup; 0 means never. Shoal
+            deletes build cache mounts unused for two days, and unused images that a registry
+            still has. An explicit `0` also keeps [pulled images and build
+            caches](docs/reference/retention.md) without a limit. Default: no threshold.
         log_max_size: The [log size limit](docs/reference/monitoring.md#limit-the-log-size) of
             new containers without `max-size`; `"0"` means none. Default: `"100m"`.
         insecure_registries: Registries or subnets that may use plain HTTP or an untrusted

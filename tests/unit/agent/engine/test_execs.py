@@ -116,3 +116,13 @@ async def test_earliest_finished_execs_are_evicted_first(tmp_path: Path) -> None
             with pytest.raises(NotFound):
                 execs.get(exec_id)
         assert [execs.get(exec_id).exit_code for exec_id in (long, *ended[7:])] == [0] * 64
+
+
+async def test_oldest_execs_that_were_never_started_are_evicted(tmp_path, monkeypatch):
+    monkeypatch.setattr("agent.engine.execs._UNSTARTED_KEPT", 3)
+    container = make_container(tmp_path, make_record(status="running"))
+    execs = Execs(None, None, EventBus(SystemClock()))
+    created = [await execs.create(container, ExecCreate(cmd=("true",))) for _ in range(6)]
+    assert set(execs.open_exec_ids(container)) == set(created[3:])
+    with pytest.raises(NotFound):
+        execs.get(created[0])

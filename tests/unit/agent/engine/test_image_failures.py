@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.engine.image_failures import ImageFailures
-from agent.images.suspects import TRUSTED_SECONDS, Suspect, Suspects
+from agent.images.suspects import COUNTED_IMAGES, TRUSTED_SECONDS, Suspect, Suspects
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
 from manager.orchestration.orchestrator.readiness import trouble_of
 from manager.start_failures import start_error
@@ -87,3 +87,11 @@ def test_pulls_verify_an_image_once_a_day_and_do_not_hide_its_failures():
     assert [after(suspects.task_failed) for _ in range(2)] == [None, suspect]
     now.return_value = TRUSTED_SECONDS
     assert after(suspects.pulled_again) == suspect
+
+
+def test_single_failures_of_old_images_are_forgotten():
+    suspects = Suspects(lambda: 0.0)
+    images = [Suspect(image_id=str(number), name="web") for number in range(COUNTED_IMAGES + 1)]
+    for suspect in (*images, images[-1], images[0]):
+        suspects.task_failed(suspect)
+    assert [suspects.take(), suspects.take()] == [images[-1], None]
