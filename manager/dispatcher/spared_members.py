@@ -51,6 +51,8 @@ class SparedMembers:
         if task.ended or not (app := app_of(task.service_spec.labels)):
             return False
         if app not in self._members:
+            if not view.services_of_app(app):  # it was removed, so no event would evict it
+                return False
             groups = groups_of_app(view, app) if is_deployed_app(view, app) else ()
             self._members[app] = frozenset(name for group in groups for name in group.services)
         if task.service_spec.name not in self._members[app]:

@@ -2,7 +2,8 @@
 
 The task history limit is per slot (per node for global services), also for jobs, and includes
 the slot's active task. If the restart policy has `max_attempts`, enough ended tasks are kept to
-count them. A job's earlier runs are history; its current run keeps its completions.
+count them. A job's earlier runs are history; its current run keeps its completions. A global
+service's history on a removed node goes after a day.
 
 `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
 agent will report again; `replaced_secret_or_config` is keyed by the secret's or config's id,
@@ -41,15 +42,21 @@ does not wake the decider.
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Delete a service's removed tasks that stopped, old history and unused spec versions."""
-    del now, ids
+    del ids
     service_id = ServiceID(key)
     service = view.service(service_id)
     tasks = view.tasks_of_service(service_id)
     deletable = {task.id: task for task in tasks if _is_deletable(view, task)}
+    expiries: list[datetime] = []
     if service is not None:
         limit = history_limit(view.cluster())
         for slot in by_slot(tasks).values():
             for task in _history(slot, service, limit):
+                deletable[task.id] = task
+        for task in _history_of_removed_nodes(view, tasks, service) if limit >= 0 else ():
+            if now < (expiry := task.updated_at + ORPHANED_AFTER):
+                expiries.append(expiry)
+            else:
                 deletable[task.id] = task
     groups = [
         Group((Delete(task),), reason="the task is over")
@@ -60,7 +67,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         recent = service is not None and version.number > service.spec_version - KEPT_SPECS
         if version.number not in used and not recent:
             groups.append(Group((Delete(version),), reason="no task has this spec"))
-    return Decision(groups=tuple(groups)) if groups else NOTHING
+    return Decision(groups=tuple(groups), wake_at=min(expiries, default=None))
 
 
 def _is_deletable(view: View, task: Task) -> bool:
@@ -93,6 +100,18 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
         room = max(room, SPARE_TRIES + 1)  # they record which nodes were tried
     surplus = max(len(ended) - room, 0)
     return ended[: min(surplus, HISTORY_BATCH)]
+
+
+def _history_of_removed_nodes(
+    view: View, tasks: Iterable[Task], service: Service
+) -> Iterable[Task]:
+    """Return a global service's ended tasks that no later task will displace."""
+    return (
+        task
+        for task in tasks
+        if not task.slot and task.node_id is not None and view.node(task.node_id) is None
+        if _is_history(task, iteration_of(service))
+    )
 
 
 def _is_history(task: Task, current_run: int | None) -> bool:

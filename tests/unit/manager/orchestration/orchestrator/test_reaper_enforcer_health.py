@@ -113,6 +113,24 @@ def test_history_limit_applies_only_to_earlier_runs_of_job(slots, limit, gone) -
     assert reap(limited(limit), *job_after(7, slots)) == oldest
 
 
+@pytest.mark.parametrize("slot", [0, 1])
+def test_failed_runs_count_towards_the_history_limit(slot) -> None:
+    job, node, *_ = job_after(7, [slot])
+    ended = {"state": S.FAILED, "desired_state": S.SHUTDOWN, "slot": slot}
+    runs = [make_task(f"r{n}", job, created=n, job_iteration=n, **ended) for n in range(7)]
+    assert reap(job, node, *runs) == ["r0", "r1"]
+    assert reap(limited(0), job, node, *runs) == [f"r{n}" for n in range(6)]
+
+
+def test_history_of_global_job_on_removed_node_is_deleted_after_a_day() -> None:
+    job, _, *tasks = job_after(3, [0])
+    view, ids = tables(job, *tasks), Ids()
+    early = task_reaper.decide(view, job.id, tasks[0].updated_at, ids)
+    assert (early.groups, early.wake_at) == ((), tasks[0].updated_at + timedelta(days=1))
+    late = task_reaper.decide(view, job.id, tasks[-1].updated_at + timedelta(days=1), ids)
+    assert [group.changes[0].object.id for group in late.groups] == ["0.0", "1.0"]
+
+
 def test_piled_up_runs_are_deleted_in_batches_oldest_first() -> None:
     oldest = {f"{run}.1" for run in range(task_reaper.HISTORY_BATCH)}
     assert set(reap(*job_after(200, [1]))) == oldest
