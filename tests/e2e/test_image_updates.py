@@ -130,3 +130,24 @@ def test_stack_keeps_its_digest_and_stopped_service_and_survives_a_bad_image(
         lambda titles: titles == ["The scheduled update of wiki has failed"],
     )
     assert wiki.release() == "two"
+
+
+@pytest.mark.release
+def test_pulled_images_go_with_their_app_unless_a_user_has_them(wiki: Wiki) -> None:
+    def present() -> set[str]:
+        images = wiki.node.call("m1", "/images/json")
+        return {name.partition("@")[2] for one in images for name in one["RepoDigests"] or ()}
+
+    def deploy(release: str, app: str) -> str:
+        digest = wiki.publish(release)
+        wiki.shoal(f"deploy -f {wiki.file} --name {app}")
+        return digest
+
+    wiki.write(web=wiki.image)
+    previous, current = deploy("one", "wiki"), deploy("two", "wiki")
+    unneeded, users = deploy("three", "trial"), deploy("four", "trial")
+    wiki.docker("pull", f"{wiki.image}@{users}")
+    assert unneeded in present()
+    wiki.shoal("app rm trial --yes")
+    eventually(present, lambda digests: unneeded not in digests, 150, pause=5)
+    assert {previous, current, users} <= present()

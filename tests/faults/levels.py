@@ -68,13 +68,13 @@ def _records(hosts: Hosts) -> Counter[str]:
     """Count the keys of each table. Keys that expire with the same lease count as one."""
     words = ("get", "--prefix", "", "--keys-only", "--write-out=json")
     records = {
-        (_table(base64.b64decode(entry["key"]).decode()), entry.get("lease", entry["key"]))
+        (table_of(base64.b64decode(entry["key"]).decode()), entry.get("lease", entry["key"]))
         for entry in json.loads(hosts.etcdctl(hosts.etcd_directory("m1"), *words))["kvs"]
     }
     return Counter(f"records {table}" for table, _ in records)
 
 
-def _table(key: str) -> str:
+def table_of(key: str) -> str:
     log = next((log for log in KEPT if key.startswith(log)), None)
     return log or "/".join(key.split("/")[: 2 if key.startswith("shoal/") else 1])
 

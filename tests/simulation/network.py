@@ -307,6 +307,12 @@ class Network:
                 for task in tasks:
                     task.cancel()
 
+    def forget_ended(self) -> None:
+        """Drop the streams of which nothing runs any more."""
+        for stream, tasks in tuple(self._streams.items()):
+            if all(task.done() for task in tasks):
+                del self._streams[stream]
+
     def gain_power(self, host: str) -> None:
         """Let the host's kernel respond to connections again."""
         self._without_power.pop(host, None)
