@@ -54,8 +54,13 @@ def test_everything_levels_off_in_a_month():
 
 
 def test_records_and_containers_level_off_within_hours():
-    """The histories of versions and specs need more rounds to fill."""
+    """The histories of versions, specs and alerts need more rounds to fill."""
     *_, before, last = run_rounds(3, HOUR, in_cluster, "40 * * * *", "40 * * * *")
-    histories = ("records shoal/app-version", "records shoal/spec", "size of")
+    histories = (
+        "records shoal/app-version",
+        "records shoal/alert",
+        "records shoal/spec",
+        "size of",
+    )
     growing = [name for name in last - before if not name.startswith(histories)]
     assert not growing, {name: (before[name], last[name]) for name in growing}
