@@ -66,7 +66,7 @@ def poll_rarely(patch):
 
 def _stretched(ttl):
     """Lengthen the leases that are renewed, but not those with which records expire."""
-    return ttl * POLL_SECONDS if ttl <= SHORT_TTL else ttl
+    return ttl * POLL_SECONDS if ttl in (SHORT_TTL, leader_lease.ALONE_TTL) else ttl
 
 
 def _behaviour(task):
