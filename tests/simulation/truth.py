@@ -150,6 +150,10 @@ class Truth:
             case _:
                 return
 
+    def forget_removed(self) -> None:
+        """Drop the earlier states of services that no longer exist."""
+        self._specs = {key: held for key, held in self._specs.items() if self.view.service(key)}
+
     def recent_states(self, service: Service) -> list[ServiceState]:
         """Return the current state of a service and those of the last seconds."""
         since = self.now() - STALE

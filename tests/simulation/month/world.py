@@ -194,6 +194,7 @@ class LastingWorld(World):
         for recorded in (self.trace, self.outside.alerts, self.git.jobs):
             recorded.clear()
         self.network.forget_ended()
+        self.truth.forget_removed()
 
     async def _write(self, *changes):
         assert not (await self.manager.commit.write([Group(changes)])).conflicts
