@@ -43,6 +43,7 @@ _log = structlog.get_logger(__name__)
 _NOT_FOUND = re.compile("executable file not found|no such file or directory")
 _NOT_ALLOWED = re.compile("permission denied|is a directory")
 _SET_UP_SECONDS = 300.0
+_RUNTIME_TRIES = 18
 _STARTS_AT_ONCE = 6  # more than the runtime creates at once, to keep it busy
 
 
@@ -216,11 +217,22 @@ async def _deadline(what: str, seconds: float = _SET_UP_SECONDS) -> AsyncIterato
         raise Unavailable(f"{what} timed out: run `shoal doctor` on its host") from error
 
 
-def may_pass(error: ClusterError) -> bool:
-    """Whether `launch` failed because of the host or a server, so that a retry may succeed."""
-    if isinstance(error, Internal):
-        return not isinstance(error.__cause__, RuntimeFailure)
-    return isinstance(error, Unavailable | ResourceExhausted | ServerMountFailed)
+class LaunchFailures:
+    """Judges the failures in a row of `launch` for one container."""
+
+    def __init__(self) -> None:
+        self._of_runtime = 0
+
+    def may_pass(self, error: ClusterError) -> bool:
+        """Whether a retry may succeed, as after an error of the host or a server.
+
+        runc and crun do not say whether the host or the container's settings are at fault, so
+        their errors are retried for about a minute.
+        """
+        if isinstance(error, Internal):
+            self._of_runtime += isinstance(error.__cause__, RuntimeFailure)
+            return self._of_runtime < _RUNTIME_TRIES
+        return isinstance(error, Unavailable | ResourceExhausted | ServerMountFailed)
 
 
 def _cluster_error(error: Exception) -> ClusterError:

@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterable
 
 from agent.engine.container import Container
+from agent.engine.records import Stop
 from shoal.common.clock import monotonic
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_SECONDS
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
@@ -54,3 +55,10 @@ def spare_seconds(containers: Iterable[Container]) -> float:
     unbegun = (c for c in running if not (c.state.stop and c.state.stop.has_limit))
     later = (grace_at_shutdown(c, limit) for c in unbegun)
     return limit - max(later, default=0.0)
+
+
+def note_stop(container: Container, seconds: int) -> None:
+    """Record a run's first stop with a limit. One without must not keep later ones waiting."""
+    stop = container.state.stop
+    if container.state.running and not (stop and stop.has_limit):
+        container.change_state(stop=Stop(signalled_at=monotonic(), seconds=seconds))

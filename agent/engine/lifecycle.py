@@ -23,9 +23,9 @@ from agent.engine import restart_policy, task_containers
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
 from agent.engine.container_remove import ContainerRemover
-from agent.engine.container_start import ContainerStarter, may_pass
+from agent.engine.container_start import ContainerStarter, LaunchFailures
 from agent.engine.events import EventBus
-from agent.engine.grace_periods import grace_at_shutdown, grace_left, grace_period
+from agent.engine.grace_periods import grace_at_shutdown, grace_left, grace_period, note_stop
 from agent.engine.health.health_check import ended_health
 from agent.engine.lifecycle_checks import (
     check_exists,
@@ -35,13 +35,13 @@ from agent.engine.lifecycle_checks import (
 )
 from agent.engine.lifecycle_waits import wait_for_kill, wait_for_last_data, wait_for_start
 from agent.engine.mounts.volume_events import publish_volumes
-from agent.engine.records import State, Stop
+from agent.engine.records import State
 from agent.engine.retries import DELAYS, Retries, Work
 from agent.loops import HOST_ERRORS
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.model.errors import ClusterError, Conflict, NotFound
 from shoal.model.formats import signals
 from shoal.model.stored_causes import Why
@@ -240,7 +240,7 @@ class Lifecycle(TaskOwner):
         """Send the stop signal unless this run has had it, and wait out the grace period."""
         has_signal = container.state.stop or container.id in self._signalled_earlier
         signum = None if has_signal else signals.parse(container.record.config.stop_signal)
-        _note_stop(container, grace_period(container))
+        note_stop(container, grace_period(container))
         try:
             await self._await_end(container, signum, min(grace_left(container), limit))
         except OSError:
@@ -251,7 +251,7 @@ class Lifecycle(TaskOwner):
     async def _terminate(self, container: Container, signum: int, seconds: int) -> None:
         """Send a signal, also a second one, and SIGKILL after `seconds`; -1 for never."""
         if signum != signals.KILL:
-            _note_stop(container, seconds)
+            note_stop(container, seconds)
         await self._await_end(container, signum, math.inf if seconds < 0 else seconds)
 
     async def _await_end(
@@ -361,6 +361,7 @@ class Lifecycle(TaskOwner):
         Temporary failures (no manager response, no disk space, no file server) are retried.
         """
         attempt: timedelta | None = None
+        failures = LaunchFailures()
         while True:
             await wait_for_event(container.cancel_restart, (attempt or delay).total_seconds())
             async with container.lock:
@@ -377,7 +378,7 @@ class Lifecycle(TaskOwner):
                 try:
                     await self._launch(container)
                 except ClusterError as error:
-                    if not may_pass(error):
+                    if not failures.may_pass(error):
                         _log.warning(
                             "restart failed", container=container.id, reason=str(error)
                         )
@@ -542,10 +543,3 @@ class Lifecycle(TaskOwner):
         self._events.publish(
             "container", action, container.id, container.event_attributes | attributes
         )
-
-
-def _note_stop(container: Container, seconds: int) -> None:
-    """Record a run's first stop with a limit. One without must not keep later ones waiting."""
-    stop = container.state.stop
-    if container.state.running and not (stop and stop.has_limit):
-        container.change_state(stop=Stop(signalled_at=monotonic(), seconds=seconds))

@@ -27,6 +27,7 @@ from agent.engine.retries import Retries
 from agent.engine.run_resources import RunResources, resource_table
 from agent.network.desired_state import Endpoint
 from agent.runtime.runtime import AdoptedContainer, Exit
+from agent.runtime.task_controller import RuntimeFailure
 from agent.volumes.local_driver import Volumes
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import SystemClock
@@ -85,7 +86,7 @@ class Host:
         self.registry = Registry(random.Random(1))
         self.registry.add(self.container)
         self.problems = HostProblems(path)
-        self.faults: dict[str, str] = {}
+        self.faults: dict[str, str | Exception] = {}
         self.called: set[str] = set()
         self.held: set[Resource] = set()
         self.released_in_use: list[str] = []
@@ -122,6 +123,8 @@ class Host:
 
     async def _inject(self, name: str) -> None:
         fault = self.faults.get(name)
+        if isinstance(fault, Exception):
+            raise fault
         if fault == "hangs":
             if not await wait_for_event(
                 self.repaired, 120 if name in WITH_OWN_DEADLINE else None
@@ -273,6 +276,28 @@ async def test_restart_policy_outlasts_an_error_of_the_host(tmp_path: Path) -> N
         host.faults["preparer.mount"] = "once"
         await asyncio.sleep(30)
         assert host.runs
+
+
+@pytest.mark.parametrize(
+    ("message", "seconds", "runs"),
+    [
+        ("unable to store init state", 30, True),
+        ("unable to store init state", 120, False),
+        ("executable file not found", 1, False),
+    ],
+)
+@in_virtual_time
+async def test_restart_policy_outlasts_only_a_short_failure_of_the_runtime(
+    tmp_path: Path, message: str, seconds: int, runs: bool
+) -> None:
+    host = Host(tmp_path)
+    host.container.change(host_config=ALWAYS)
+    async with host.agent():
+        await host.exit()
+        host.faults["runtime.create"] = RuntimeFailure(message)
+        await asyncio.sleep(seconds)
+        await host.repair()
+        assert host.container.state.status == ("running" if runs else "exited")
 
 
 @in_virtual_time
