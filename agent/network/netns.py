@@ -6,9 +6,16 @@ in it. The functions change the calling thread only. Python has them in `os` fro
 
 import contextlib
 import os
+import time
 from collections.abc import Iterator
 
+import structlog
+
 from shoal.common.linux import libc
+
+_log = structlog.get_logger(__name__)
+
+_RETURN_TRIES, _RETURN_PAUSE_SECONDS = 100, 0.05
 
 
 def enter(descriptor: int) -> None:
@@ -30,7 +37,7 @@ def new_namespace() -> Iterator[int]:
         try:
             yield open_current()
         finally:
-            enter(own)
+            _return_to(own)
     finally:
         os.close(own)
 
@@ -44,6 +51,21 @@ def in_namespace(descriptor: int) -> Iterator[None]:
         try:
             yield
         finally:
-            enter(own)
+            _return_to(own)
     finally:
         os.close(own)
+
+
+def _return_to(own: int) -> None:
+    """Leave a namespace, or end the agent: its later sockets and rules would be a container's.
+
+    The pauses block, because nothing else may run in this thread meanwhile.
+    """
+    for left in reversed(range(_RETURN_TRIES)):
+        try:
+            return enter(own)
+        except OSError as error:
+            if not left:
+                _log.error("cannot return to the host's network namespace", reason=str(error))
+        time.sleep(_RETURN_PAUSE_SECONDS)
+    os._exit(1)
