@@ -65,11 +65,12 @@ def update(hosts: Hosts, version: str) -> None:
 
 
 def replace_passing(hosts: Hosts, host: str) -> None:
-    removal = hosts.request(host, "DELETE", f"/containers/{PASSING}?force=1")
+    name = f"{PASSING}.{host}"  # a manager that lacks a name finds it on another node
+    removal = hosts.request(host, "DELETE", f"/containers/{name}?force=1")
     if not removal.is_success and removal.status != 404:
         raise RequestError(f"{PASSING} cannot be removed: {removal.body}")
-    require(hosts, host, f"/containers/create?name={PASSING}", "POST", _PASSING)
-    require(hosts, host, f"/containers/{PASSING}/start", "POST")
+    require(hosts, host, f"/containers/create?name={name}", "POST", _PASSING)
+    require(hosts, host, f"/containers/{name}/start", "POST")
 
 
 def _crash(hosts: Hosts, host: str, name: str) -> None:
