@@ -298,7 +298,7 @@ class Execs(TaskOwner):
         ended = [instance for instance in self._of(container) if instance.exit_code is not None]
         ended.sort(key=lambda instance: instance.ended_at)
         own = (instance for instance in self._execs.values() if instance.container is container)
-        unstarted = [one for one in own if not one.started and one.exit_code is None]
+        unstarted = [found for found in own if not found.started and found.exit_code is None]
         for instance in (*ended[:-_ENDED_KEPT], *unstarted[: 1 - _UNSTARTED_KEPT]):
             container.execs.discard(instance.id)
             del self._execs[instance.id]

@@ -34,7 +34,8 @@ class ImageFailures:
             if failure.retryable or _has_other_cause(container):
                 raise
             suspects = self._suspects(container, name)
-            if not (lost := [file for one in suspects for file in self._on_failure(one)]):
+            lost = [file for suspect in suspects for file in self._on_failure(suspect)]
+            if not lost:
                 raise
             raise RuntimeFailure(
                 f"{error}; its image is damaged on this node, which has lost {lost[0]}",

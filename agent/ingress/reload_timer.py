@@ -6,13 +6,12 @@ A replacement would be just as slow, and nothing would serve until it has starte
 import os
 from contextlib import suppress
 
-from shoal.common.linux.process_files import process_file, stat_fields
+from shoal.common.linux.process_files import MAJOR_FAULTS, process_file, stat_fields
 
 STUCK_SECONDS = 20
 """Kill Traefik if a reload stalls this long, since stopping tasks wait for it."""
 STARVED_SECONDS = 180
 """The limit including waits for a CPU, because a busy Traefik can be stuck too."""
-_MAJOR_FAULTS = 9
 
 
 class ReloadTimer:
@@ -44,7 +43,7 @@ class ReloadTimer:
         return max(0, *waits)
 
     def _major_faults(self) -> list[list[str]]:
-        return [stat_fields(pid)[_MAJOR_FAULTS:][:1] for pid in self._waits_before]
+        return [stat_fields(pid)[MAJOR_FAULTS:][:1] for pid in self._waits_before]
 
 
 def _seconds_waited_for_cpu(pid: int) -> float:

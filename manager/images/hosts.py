@@ -210,7 +210,8 @@ class ImageHosts:
         """Return the digests and full tags that a service, app version or backup needs."""
         specs = await self._all_specs()
         journals = self._view.all_keyed(SpecJournal)
-        specs += [entry.spec for each in journals for entry in each.entries if entry.spec]
+        entries = (entry for journal in journals for entry in journal.entries)
+        specs += [entry.spec for entry in entries if entry.spec]
         names = {name for spec in specs for name in image_names(spec)}
         named = {name.partition("@")[2] or _full_tag(name) for name in names}
         named.update(*(backup.unsaved for backup in self._view.all_keyed(ImageBackup)))

@@ -11,14 +11,19 @@ from typing import NamedTuple
 
 from shoal.common.aio.pulse import Pulse
 from shoal.common.clock import monotonic
-from shoal.common.linux.process_files import STATE, stat_fields
+from shoal.common.linux.process_files import (
+    MAJOR_FAULTS,
+    STATE,
+    SYSTEM_TIME,
+    USER_TIME,
+    stat_fields,
+)
 
 CHECK_SECONDS = 5.0
 HUNG_SECONDS = 35.0
 """Counted from the first check that finds no new beat."""
 _DISK_WEIGHT = 1 / 17
 """A single wait for a disk or a share becomes a hang after ten minutes."""
-_MAJOR_FAULTS, _USER_TIME, _SYSTEM_TIME = 9, 11, 12
 _STOPPED, _RUNNABLE, _ON_DISK = ("T", "t"), "R", "D"
 _LOG_DESCRIPTOR = 2
 
@@ -60,11 +65,11 @@ def read_activity(pid: int) -> Activity | None:
     if not (fields := stat_fields(pid)):
         return None
     others = (stat_fields(thread) for thread in threads if thread != pid)
-    ticks = int(fields[_USER_TIME]) + int(fields[_SYSTEM_TIME])
+    ticks = int(fields[USER_TIME]) + int(fields[SYSTEM_TIME])
     return Activity(
         states=fields[STATE] + "".join(other[STATE] for other in others if other),
         cpu_seconds=ticks / os.sysconf("SC_CLK_TCK"),
-        major_faults=int(fields[_MAJOR_FAULTS]),
+        major_faults=int(fields[MAJOR_FAULTS]),
         is_log_blocked=is_log_blocked,
     )
 

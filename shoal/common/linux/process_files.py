@@ -2,7 +2,7 @@
 
 import os
 
-STATE, PARENT, START_TIME = 0, 1, 19
+STATE, PARENT, MAJOR_FAULTS, USER_TIME, SYSTEM_TIME, START_TIME = 0, 1, 9, 11, 12, 19
 """Indexes in the result of `stat_fields`."""
 
 

@@ -72,7 +72,7 @@ class ChosenCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """What a node is told with a volume's record. A manager before 0.6 sends none.
+    """What a node receives with a volume's record. A manager before 0.6 sends none.
 
     Attributes:
         chosen_epoch: that of the `ChosenCopy`, or 0.
