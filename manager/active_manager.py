@@ -42,7 +42,9 @@ from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server
 from proto.members_pb2_grpc import add_MembersServicer_to_server
+from shoal.common.aio.concurrent import alongside
 from shoal.common.cluster.certificate_renewal import follow_identity
+from shoal.common.cluster.grpc_watch import watch_grpc
 from shoal.common.cluster.rpc import Access, bind, server
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import Peer, Role
@@ -146,7 +148,8 @@ class ActiveManager:
         port = bind(grpc_server, host_and_port(listen_address, self._config.port), identity)
         await grpc_server.start()
         try:
-            await watch_accepting(port)
+            async with alongside(watch_grpc()):
+                await watch_accepting(port)
         finally:
             await grpc_server.stop(STOP_SECONDS)
 

@@ -41,6 +41,7 @@ LOOPS = {
     "certificate renewal": "RenewalLoop.renew",
     "clock": "ClockWatch.run ClockWatch._is_confirmed",
     "admission": "record_admission",
+    "gRPC watch": "watch_grpc _completes_a_call",
     "role": "HostCluster._follow_role LocalManager.start",
     "identity on disk": "IdentityStore.load",
     "journal": "Worker._keep_journal Worker._save",

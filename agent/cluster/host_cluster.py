@@ -30,8 +30,9 @@ from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
 from shoal.common.cluster.admitted_machine import forget_admission, record_refusal
 from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
+from shoal.common.cluster.grpc_watch import watch_grpc
 from shoal.common.cluster.known_managers import load_managers
-from shoal.common.cluster.rpc import keeping_grpc_started
+from shoal.common.cluster.rpc import unconnected_channel
 from shoal.common.cluster.vital_files import keep_spare_copies, why_not_a_node
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
@@ -218,11 +219,12 @@ class HostCluster:
             Loop("certificate renewal", renewal.run),
             Loop("clock", clocks.run, period=5),
             Loop("admission", admission.record),
+            Loop("gRPC watch", watch_grpc, period=5),
             Loop("role", partial(self._follow_role, agent, current, admission)),
             Loop("identity on disk", partial(follow_identity, self.identity_store, current)),
         )
         try:
-            async with keeping_grpc_started(), stoppable_group() as group:
+            async with unconnected_channel(), stoppable_group() as group:
                 self._node_tasks = group
                 for loop in loops:
                     group.start(self._run_loop(loop), name=loop.name)

@@ -60,3 +60,14 @@ def test_daemon_accepts_again_after_a_time_without_memory(single, daemon) -> Non
             eventually(lambda: len({call.split("<")[1] for call in failed()}) >= listeners)
     start_service(single, f"accepted-{daemon}")
     assert single.pids("m1")[daemon] == pid
+
+
+@pytest.mark.parametrize("daemon", ["agent", "manager"])
+def test_daemon_whose_grpc_library_has_lost_a_wake_up_is_restarted(single, daemon) -> None:
+    pid, containers = single.pids("m1")[daemon], single.containers()
+    inject = ("--inject=write:error=ENOSPC", "--trace-path=anon_inode:[eventfd]")
+    with traced(pid, "write", "INJECTED", *inject) as failed:
+        eventually(failed, seconds=15)
+    eventually(lambda: single.pids("m1")[daemon], lambda new: new not in (None, pid), 90, 0.5)
+    start_service(single, f"woken-{daemon}")
+    assert containers.items() <= single.containers().items()

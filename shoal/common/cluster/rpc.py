@@ -11,7 +11,7 @@ from __future__ import annotations  # gRPC's classes are generic in its type stu
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import aclosing
 from typing import Any, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
@@ -138,8 +138,8 @@ def disable_fork_handlers() -> None:
     os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 
-def keeping_grpc_started() -> AbstractAsyncContextManager[object]:
-    """Hold a channel that never connects, so that gRPC keeps its threads and descriptors.
+def unconnected_channel() -> grpc.aio.Channel:
+    """Return a channel that never connects. With it, gRPC keeps its threads and descriptors.
 
     It releases them with its last channel, and aborts the process if it cannot get them again.
     """

@@ -24,14 +24,14 @@ asyncio.run(main())
 _RECONNECTS = """
 import asyncio, gc, resource, sys
 import grpc.aio
-from shoal.common.cluster.rpc import keeping_grpc_started
+from shoal.common.cluster.rpc import unconnected_channel
 
 async def connect():
     async with grpc.aio.insecure_channel(f"unix:{sys.argv[1]}") as channel:
         await channel.wait_for_state_change(channel.get_state(try_to_connect=True))
 
 async def main():
-    async with keeping_grpc_started():
+    async with unconnected_channel():
         await connect()
         gc.collect()
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
