@@ -51,6 +51,7 @@ SHARED_MODULES = (
     "shoal.common.cluster.certificate_renewal",
     "shoal.common.host.restore_request",
     "shoal.common.cluster.rpc",
+    "shoal.common.cluster.grpc_watch",
     "shoal.common.aio.background_loops",
     "shoal.common.aio.dedicated_thread",
     "shoal.common.aio.stalls",
