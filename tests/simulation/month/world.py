@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.api.app import cluster_api
-from manager.api.backend import Backend
 from manager.backup.definitions.saving import DefinitionBackups
 from manager.backup.images.tools import ImageTools
 from manager.backup.volume_controller import VolumeBackups
@@ -178,7 +177,7 @@ class LastingWorld(World):
     @override
     async def _turmoil(self):
         (manager,) = self.managers.values()
-        self.manager, self.backend = manager, Backend(manager)
+        self.manager, self.backend = manager, manager.backend
         manager.outside, manager.write = self.outside, self._write
         self.registry = self.outside.registry = AppCluster(manager, self._group)
         self.disks = Disks(manager)
