@@ -59,7 +59,8 @@ class AgentPeer:
         return self._decode(await self._call(shoal_routes.COPY_INSPECT, request), Inspection)
 
     async def serve(self, request: Serve) -> Serving:
-        serving = self._decode(await self._call(shoal_routes.COPY_SERVE, request), Serving)
+        answer = await self._call_with_mark(shoal_routes.COPY_SERVE, request)
+        serving = self._decode(answer, Serving)
         # Behind 1:1 NAT the server listens on another IP address than the one that reaches it.
         return replace(serving, server=replace(serving.server, address=self._address))
 
@@ -70,7 +71,7 @@ class AgentPeer:
         await self._call(shoal_routes.COPY_RESERVE, request)
 
     async def confirm(self, request: Confirm) -> None:
-        await self._call(shoal_routes.COPY_CONFIRM, request)
+        await self._call_with_mark(shoal_routes.COPY_CONFIRM, request)
 
     async def seal(self, request: Seal) -> None:
         await self._call(shoal_routes.COPY_SEAL, request)
@@ -78,10 +79,14 @@ class AgentPeer:
     async def _call(self, route: Route, request: PeerRequest) -> Any:
         body = msgspec.json.encode(request)
         client = Client(self._name, self._connect)
+        return await client.fetch_json(
+            Request(route.method, route.path(), [JSON_CONTENT], body)
+        )
+
+    async def _call_with_mark(self, route: Route, request: Serve | Confirm) -> Any:
+        """Make a call that the other copy refuses unless it has the right mark."""
         try:
-            return await client.fetch_json(
-                Request(route.method, route.path(), [JSON_CONTENT], body)
-            )
+            return await self._call(route, request)
         except InvalidArgument as error:  # HTTP has one status for both
             raise FailedPrecondition(str(error)) from error
 
