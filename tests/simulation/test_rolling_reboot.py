@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.cluster_agent import ClusterAgent
 from manager.orchestration.control_loop.table import TABLE
 from manager.reboots import orders, requests
 from manager.store import keys
@@ -43,11 +42,8 @@ class Machine(Host):
     needed = ""
 
     @override
-    async def _run_agent(self, agent: ClusterAgent) -> None:
-        agent.machine = lambda: MachineReport(
-            boot_id=f"boot {self.boots}", reboot_needed=self.needed
-        )
-        await super()._run_agent(agent)
+    def _machine(self) -> MachineReport:
+        return MachineReport(boot_id=f"boot {self.boots}", reboot_needed=self.needed)
 
 
 class Lab(World):

@@ -31,7 +31,7 @@ class Managers(OtherHosts):
     """This host and another, which claims its steps under each of `addresses`."""
 
     def __init__(self, mine: ImageStore, theirs: ImageStore, endpoint: Endpoint) -> None:
-        super().__init__()
+        super().__init__(lambda: None)
         self.mine, self.theirs, self._endpoint = mine, theirs, endpoint
         self.addresses = ["up"]
         self.calls: list[str] = []
