@@ -40,6 +40,7 @@ def in_cluster(world):
 def in_memory(world):
     """Count the product's objects by class, and the entries of each of their collections."""
     world.forget_past()
+    gc.unfreeze()  # else it lists nothing that was imported before the tests, such as caches
     for thing in gc.get_objects():
         if type(thing) is _LRU_CACHE and thing.cache_info().maxsize is not None:
             thing.cache_clear()
