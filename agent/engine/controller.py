@@ -239,6 +239,9 @@ class EngineController:
         """Fail an unhealthy starting task once its allowed start time has passed."""
         health, started_at = container.health, container.state.started_at
         if health is not None and health.log and started_at and _is_unhealthy(container):
+            if self._latest_task().may_start_slowly:
+                report_delay(Why.SLOW_START().text)
+                return
             seconds = (health.log[-1].end - started_at).total_seconds()
             if seconds >= self._slow_starts.allowed_seconds(self._task):
                 if not self._latest_task().is_spared:

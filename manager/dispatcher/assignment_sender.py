@@ -25,7 +25,7 @@ from manager.dispatcher.messages import encode_difference, encoded_port, welcome
 from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
-from manager.dispatcher.spared_members import SparedMembers
+from manager.dispatcher.task_rules import TaskRules
 from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.floating_ip.service import affects_floating_plans, with_floating_plan
@@ -76,7 +76,7 @@ class AssignmentSender:
         self._draining = draining
         self._networks = networks
         self._volumes = VolumeAssignments()
-        self._spared = SparedMembers()
+        self._rules = TaskRules()
         self._topologies = TopologyAssignments()
         self._ingress = ingress
         self._turn = asyncio.Lock()
@@ -104,7 +104,7 @@ class AssignmentSender:
         if self._shared is None:
             self._wake_all()
         self._note_volumes(events)
-        for node in self._spared.note(events, self._memory):
+        for node in self._rules.note(events, self._memory):
             self._wake(node)
         if affected or deferred or defers_backends or defers_routes:
             self._wake_others(affected, deferred, defers_all=defers_backends or defers_routes)
@@ -282,7 +282,7 @@ class AssignmentSender:
             session.tasks,
         )
         current = replace(
-            self._spared.added_to(self._memory, current),
+            self._rules.added_to(self._memory, current),
             volumes=self._volumes.of(self._memory, session.node),
             mesh_topology=self._topologies.of(self._memory, session.node),
         )

@@ -68,6 +68,9 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         is_last: the task is stopping, and is its service's last one to receive requests.
         namespace_owners: for a sidecar, the tasks whose namespaces it joins, by service name.
         is_spared: it keeps running when it is unhealthy, and its status says so.
+        may_start_slowly: it may be importing or migrating data, so it is not stopped before it
+            has been ready once.
+        restarts_locally: the node restarts its container after a crash while it has no manager.
     """
 
     id: TaskID
@@ -93,6 +96,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_last: bool = False
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
     is_spared: bool = False
+    may_start_slowly: bool = False
+    restarts_locally: bool = False
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -53,6 +53,7 @@ class Capability(Enum):
     MEMBER_HEALTH = "0.5", "keeping an unhealthy member of a cluster"
     REBOOT_CHECK = "0.5", "a reboot that waits for apt"
     REDIRECTS = "0.5", "x-shoal-redirect-from"
+    APP_LIFECYCLE = "0.6", "Docker's lifecycle for the containers of an app"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

@@ -32,6 +32,7 @@ class Why(Enum):
     INTERRUPTED = "task: {inner}"
     UNHEALTHY = "unhealthy container"  # it keeps running, as the member of a cluster does
     CHECK_FAILED = "its last health check has failed"  # such a task's check has retries left
+    SLOW_START = "not healthy yet; it keeps running, because it may be migrating data"
     STOPPED_UNHEALTHY = "dockerexec: unhealthy container"
     STOPPED_DAMAGED = "dockerexec: unhealthy container; {detail}"
     POST_START_FAILED = "post_start hook {detail}"

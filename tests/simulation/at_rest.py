@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.backup.cluster.status import backup_status
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.spared_members import SparedMembers
+from manager.dispatcher.task_rules import TaskRules
 from manager.dispatcher.volumes import assigned_volumes
 from manager.ingress.delivery import IngressDelivery
 from manager.mesh.topology import Topologies
@@ -109,7 +109,7 @@ def _nodes(scene: Scene) -> Iterable[str]:
         expected = assignments_for(
             view, name, part, networks, serving.decrypted_secrets(), drained, TaskAssignments()
         )
-        expected = SparedMembers().added_to(view, expected)
+        expected = TaskRules().added_to(view, expected)
         expected = IngressDelivery(view, serving.sealer).added_to(expected, name)
         expected = replace(expected, mesh_topology=Topologies(view).of(name))
         if host.assignments != replace(expected, volumes=volumes.get(name, AssignedVolumes())):

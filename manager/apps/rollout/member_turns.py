@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
+from manager.lifecycle.unhealthy_tasks import record_of
 from manager.member_groups import groups_of_specs, specs_after
 from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.orchestration.orchestrator.unhealthy_members import record_of
 from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View
 from manager.volume_writers import has_started

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from manager.lifecycle.unhealthy_tasks import record_of
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
@@ -15,7 +16,7 @@ from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
-from manager.orchestration.orchestrator.unhealthy_members import record_of, why_kept
+from manager.orchestration.orchestrator.unhealthy_members import why_kept
 from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity

@@ -22,7 +22,7 @@ from manager.serving import gets_requests, is_unhealthy
 from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.apps.unhealthy_members import UnhealthyMember
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Decision, Delete, Group
 from shoal.model.container import HealthConfig
@@ -62,10 +62,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
                 groups.append(Group((put(view, record),), reason, unchanged_statuses=witnesses))
     groups += (Group((Delete(r),), "the member is healthy or gone") for r in records.values())
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
-
-
-def record_of(view: View, task: Task) -> UnhealthyMember | None:
-    return view.keyed(UnhealthyMember, f"{app_of(task.service_spec.labels)}/{task.id}")
 
 
 def why_kept(view: View, task: Task) -> str:

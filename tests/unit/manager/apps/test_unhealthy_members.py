@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.spared_members import SparedMembers
+from manager.dispatcher.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
@@ -47,7 +47,7 @@ async def deploy(shop, document):
     for node in list(shop.memory.nodes()):
         await connect(shop, node.id)
     await report_abilities(shop.manager, OWN_CAPABILITIES)
-    shop.spared, shop.woken = SparedMembers(), set()
+    shop.spared, shop.woken = TaskRules(), set()
     shop.memory.listen(lambda events: shop.woken.update(shop.spared.note(events, shop.memory)))
     return await shop.deploy(document)
 

@@ -1,0 +1,81 @@
+"""Tells agents which rules of `manager.lifecycle` apply to each of their tasks. Pure."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from manager.lifecycle.app_facts import AppFacts, facts_of_app
+from manager.lifecycle.first_starts import may_start_slowly
+from manager.lifecycle.local_restarts import restarts_locally
+from manager.lifecycle.unhealthy_tasks import is_spared
+from manager.view import View
+from shoal.model.apps.journal import SpecJournal
+from shoal.model.apps.records import AppOrigin
+from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.changes import Event
+from shoal.model.ids import NodeID
+from shoal.model.objects import Service, Task
+
+
+class TaskRules:
+    """Caches the facts of each app, because finding them scans all its settings."""
+
+    def __init__(self) -> None:
+        self._apps: dict[str, AppFacts] = {}
+
+    def note(self, events: Iterable[Event], view: View) -> list[NodeID]:
+        """Return the nodes for whose tasks the events may have changed a rule."""
+        apps = {app for event in events for app in _affected_apps(event) if app in self._apps}
+        for app in apps:
+            del self._apps[app]
+        services = (service for app in apps for service in view.services_of_app(app))
+        tasks = (task for service in services for task in view.tasks_of_service(service.id))
+        return sorted({task.node_id for task in tasks if task.node_id and not task.ended})
+
+    def added_to(self, view: View, assignments: Assignments) -> Assignments:
+        changed = {
+            key: ruled
+            for key, assigned in assignments.tasks.items()
+            if (task := view.task(key)) is not None
+            and (ruled := self._with_rules(view, task, assigned)) is not assigned
+        }
+        if not changed:
+            return assignments
+        return replace(assignments, tasks={**assignments.tasks, **changed})
+
+    def _with_rules(self, view: View, task: Task, assigned: AssignedTask) -> AssignedTask:
+        if task.ended:
+            return assigned
+        app = self._facts(view, app_of(task.service_spec.labels))
+        rules = {
+            "is_spared": is_spared(view, task, app),
+            "may_start_slowly": app.is_deployed and may_start_slowly(view, task),
+            "restarts_locally": restarts_locally(view, task, app),
+        }
+        return replace(assigned, **rules) if any(rules.values()) else assigned
+
+    def _facts(self, view: View, app: str) -> AppFacts:
+        if app not in self._apps:
+            if not app or not view.services_of_app(app):  # no event would evict a removed app
+                return AppFacts()
+            self._apps[app] = facts_of_app(view, app)
+        return self._apps[app]
+
+
+def _affected_apps(event: Event) -> Iterable[str]:
+    before, after = event.before, event.after
+    match event.object:
+        case Service():
+            specs = [found.spec for found in (before, after) if isinstance(found, Service)]
+            is_same = len(specs) == 2 and specs[0] == specs[1]
+            return () if is_same else [app_of(spec.labels) for spec in specs]
+        case AppVersion() | AppOrigin() if before is None or after is None:
+            return (event.object.id.split("/")[1],)
+        case SpecJournal():
+            return (event.object.id.split("/")[1],)
+        case UnhealthyMember() as record:
+            return (record.app,)
+        case _:
+            return ()
