@@ -22,7 +22,7 @@ from typing import Any
 
 from typing_extensions import override
 
-from agent.network.netns import in_namespace
+from shoal.common.linux.netns import in_namespace
 from tests.loopback import free_port
 from tests.polling import eventually
 from tests.tls_authority import TlsAuthority

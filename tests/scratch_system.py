@@ -15,8 +15,8 @@ from pathlib import Path
 
 from typing_extensions import override
 
-from agent.network.netns import in_namespace
 from shoal.cli.sandbox import cgroups
+from shoal.common.linux.netns import in_namespace
 from tests.polling import eventually
 
 _NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--cgroup")

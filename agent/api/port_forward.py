@@ -10,11 +10,11 @@ from aiohttp import web
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.network.listening_sockets import tcp_listeners
-from agent.network.netns import in_namespace
 from shoal.common.aio.concurrent import alongside
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.port_tunnel import PortTunnel
 from shoal.common.engine_http.router import handles
+from shoal.common.linux.netns import in_namespace
 from shoal.model.api import docker_routes
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.numbers import parse_integer

@@ -20,10 +20,10 @@ from agent.engine.container_inspect import predefined_network_id
 from agent.engine.events import EventBus
 from agent.engine.networks import subnets
 from agent.engine.networks.config_only import check_configuration, with_configuration
-from agent.network.dns.upstream import is_address
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
+from shoal.common.dns.upstream import is_address
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file

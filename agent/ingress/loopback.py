@@ -19,7 +19,7 @@ from aiohttp import web
 
 from agent.ingress.request_holding import HeldConnections
 from agent.ingress.traefik_config import CHALLENGE_PORT, HOLD_PORT, VERSION_PATH
-from agent.network.netns import in_namespace
+from shoal.common.linux.netns import in_namespace
 from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.ingress.delivery import LOCAL_PORT
 

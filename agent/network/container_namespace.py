@@ -17,8 +17,8 @@ from agent.network.link_plan import BridgePort
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel, Request
-from agent.network.netns import in_namespace, new_namespace
 from agent.network.sysctls import write_sysctl
+from shoal.common.linux.netns import in_namespace, new_namespace
 from shoal.model.errors import InvalidArgument
 
 _LOOPBACK = 1

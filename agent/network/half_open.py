@@ -13,8 +13,8 @@ import struct
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 
-from agent.network.netns import in_namespace
 from shoal.common.aio.concurrent import run_all
+from shoal.common.linux.netns import in_namespace
 from shoal.common.linux.ping import checksum
 from shoal.common.linux.socket_filter import DROP, Instruction, attach_filter
 

@@ -21,7 +21,6 @@ from typing import ParamSpec, TypeVar
 
 import structlog
 
-from agent.network import netns
 from agent.network.desired_state import (
     Attachment,
     ClusterNetworks,
@@ -40,6 +39,7 @@ from agent.network.proxy_access import Backends
 from agent.network.published_ports.userland_proxy import UserlandProxy
 from agent.network.reconciler import NetworkReconciler
 from shoal.common.clock import Clock, SystemClock, monotonic
+from shoal.common.linux import netns
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.ids import ServiceID
 from shoal.model.objects import TakenPort, TunnelKey

@@ -9,10 +9,10 @@ from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 
 import msgspec
 
-from agent.network.dns.upstream import HostServers, is_address
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
+from shoal.common.dns.upstream import HostServers, is_address
 from shoal.model.subnet_conflicts import specific_routes
 
 _read_name_servers = HostServers()

@@ -10,7 +10,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 import msgspec
 
 from agent.network.netlink.channel import Channel, Request, attributes
-from agent.network.netns import in_namespace
 from agent.network.tcp_states import (
     CLOSE_WAIT,
     CLOSED_BY_PROGRAM,
@@ -19,6 +18,7 @@ from agent.network.tcp_states import (
     SYN_SENT,
     is_delivering,
 )
+from shoal.common.linux.netns import in_namespace
 
 _NETLINK_SOCK_DIAG = 4
 _DUMP_BY_FAMILY, _DESTROY = 20, 21

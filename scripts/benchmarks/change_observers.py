@@ -13,7 +13,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 from agent.network.netlink.channel import NETLINK_NETFILTER, Events, Message
-from agent.network.netns import in_namespace
+from shoal.common.linux.netns import in_namespace
 
 _RULES_GROUP = 7
 _RESOLVER = ("127.0.0.11", 53)

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from agent.network.container_namespace import open_namespace
-from agent.network.netns import in_namespace
+from shoal.common.linux.netns import in_namespace
 from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import container_of, pid_of
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh

@@ -33,8 +33,6 @@ from agent.network.dns.namespace_sockets import (
     open_dns_sockets,
     open_rule_events,
     open_rules_channel,
-    open_socket_beside,
-    run_beside,
 )
 from agent.network.dns.network_views import (
     NetworkView,
@@ -42,12 +40,13 @@ from agent.network.dns.network_views import (
     sources_of,
     virtual_ip_overrides,
 )
-from agent.network.dns.server import DnsServer, Sockets, Upstream
-from agent.network.dns.upstream import HostServers, open_here
 from agent.network.load_balancing import Backends, changed_backends
 from agent.network.nftables.container_rules import ContainerRules
 from agent.network.nftables.resolver_rules import PORT
 from shoal.common.clock import monotonic
+from shoal.common.dns.server import DnsServer, Sockets, Upstream
+from shoal.common.dns.upstream import HostServers, open_here
+from shoal.common.linux.netns import open_socket_beside, run_beside
 from shoal.model.errors import AlreadyExists, Internal, NotFound
 
 _log = structlog.get_logger(__name__)

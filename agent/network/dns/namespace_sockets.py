@@ -3,29 +3,24 @@
 A socket stays in the namespace where it was created, and keeps that alive until it is closed.
 """
 
-import fcntl
-import os
 import socket
 import struct
-from collections.abc import Callable
-from typing import TypeVar
 
 from agent.network.desired_state import RESOLVER
-from agent.network.dns.server import Sockets
 from agent.network.netlink.channel import NETLINK_NETFILTER, NFTABLES_GROUP, Channel, Events
-from agent.network.netns import in_namespace
 from agent.network.nftables.resolver_rules import PORT
 from agent.network.sysctls import keep_half_closed_connections, shorten_conntrack_timeouts
+from shoal.common.dns.server import Sockets
+from shoal.common.linux.netns import in_namespace, run_beside
 
 _BACKLOG = 64
 _SMALL_BUFFER = struct.pack("=i", 4096)
-_SIOCGSKNS = 0x894C
-T = TypeVar("T")
 
 
 def open_rules_channel(descriptor: int) -> Channel:
     """Open a netfilter channel in a namespace, and tune its conntrack timeouts."""
-    return _run_inside(descriptor, _prepare_rules)
+    with in_namespace(descriptor):
+        return _prepare_rules()
 
 
 def _prepare_rules() -> Channel:
@@ -53,26 +48,6 @@ def _subscribe_to_rules(ignored_port: int) -> Events:
 def open_dns_sockets(sibling: int) -> Sockets:
     """Open DNS sockets in another socket's namespace; OSError (EADDRINUSE) if port is taken."""
     return run_beside(sibling, _listen)
-
-
-def open_socket_beside(sibling: int, family: int, kind: int) -> socket.socket:
-    """Open a socket in the network namespace of another socket."""
-    flags = socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-    return run_beside(sibling, lambda: socket.socket(family, kind | flags))
-
-
-def run_beside(sibling: int, work: Callable[[], T]) -> T:
-    """Call a function in the namespace of a socket."""
-    descriptor = fcntl.ioctl(sibling, _SIOCGSKNS)
-    try:
-        return _run_inside(descriptor, work)
-    finally:
-        os.close(descriptor)
-
-
-def _run_inside(descriptor: int, work: Callable[[], T]) -> T:
-    with in_namespace(descriptor):
-        return work()
 
 
 def _listen() -> Sockets:

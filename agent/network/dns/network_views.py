@@ -10,7 +10,6 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from agent.network.desired_state import ClusterNetworks, Endpoint
-from agent.network.dns.answers import Zone
 from agent.network.dns.single_tasks import source_addresses
 from agent.network.dns.task_views import TaskView, reachable_in_app, task_views
 from agent.network.dns.zones import (
@@ -24,6 +23,7 @@ from agent.network.dns.zones import (
 )
 from agent.network.load_balancing import Backends, virtual_ips, virtual_ips_to
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
+from shoal.model.dns.answers import Zone
 from shoal.model.ids import NetworkID, NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
 

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from agent.network.dns.answers import Zone
 from agent.network.dns.single_tasks import stable_addresses
 from agent.network.load_balancing import Backends, packed, virtual_ips_to
 from shoal.model.assignment import NetworkEndpoint, NetworkService
+from shoal.model.dns.answers import Zone
 from shoal.model.ids import NodeID
 
 

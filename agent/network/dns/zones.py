@@ -10,11 +10,11 @@ from typing import Protocol
 
 import msgspec
 
-from agent.network.dns import messages
-from agent.network.dns.answers import Zone
 from agent.network.dns.single_tasks import known_addresses
 from agent.network.load_balancing import packed
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
+from shoal.model.dns import messages
+from shoal.model.dns.answers import Zone
 
 Addresses = tuple[bytes, ...]
 

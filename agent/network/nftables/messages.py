@@ -25,8 +25,8 @@ from agent.network.netlink.channel import (
     nested,
     text,
 )
-from agent.network.netns import in_namespace
 from agent.network.nftables.expressions import ACCEPT, GOTO
+from shoal.common.linux.netns import in_namespace
 
 SUBSYSTEM = 10
 _NEW_TABLE, _DELETE_TABLE = SUBSYSTEM << 8 | 0, SUBSYSTEM << 8 | 2

@@ -25,10 +25,10 @@ import msgspec
 
 from agent.network.desired_state import RESOLVER
 from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
-from agent.network.netns import new_namespace
 from agent.network.nftables import expressions as expr
 from agent.network.nftables import messages as nft
 from agent.network.nftables.vip_rules import FAMILIES, TABLE, destination, source
+from shoal.common.linux.netns import new_namespace
 
 PORT = 293
 """Not assigned to any protocol, and below the ports that programs choose at random."""

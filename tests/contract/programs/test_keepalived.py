@@ -16,13 +16,13 @@ from agent.floating_ip.adverts import sent_priority
 from agent.floating_ip.lan import who_has
 from agent.floating_ip.program import is_outdated, prepare_container, watches_priority
 from agent.floating_ip.state import KeepalivedFiles
-from agent.network.netns import in_namespace
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.request import ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.self_test.probe import plain_request
 from shoal.common.clock import SystemClock
 from shoal.common.host.keepalived import find_keepalived
+from shoal.common.linux.netns import in_namespace
 from shoal.model.ingress.floating_ip import KEEPALIVED_OPTIONS, Candidate, FloatingPlan, Role
 from tests.contract.busybox import make_bundle, make_request
 from tests.polling import until

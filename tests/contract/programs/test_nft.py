@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from agent.network.netns import in_namespace, new_namespace
 from agent.network.nftables.libnftables import Nft
 from shoal.cli.doctor import kernel, mesh_firewall, network
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.netns import in_namespace, new_namespace
 from shoal.model.errors import Internal
 from tests.integration.network.conftest import lab, networks
 from tests.integration.network.lab import (

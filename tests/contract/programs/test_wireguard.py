@@ -11,10 +11,10 @@ import pytest
 from agent.network.encryption.wireguard import WireGuard, new_private_key, public_key
 from agent.network.netlink import link_requests
 from agent.network.netlink.channel import Channel
-from agent.network.netns import new_namespace
 from shoal.cli.doctor import underlay
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.netns import new_namespace
 from shoal.model.errors import FailedPrecondition, Internal
 from tests.integration.client.ssh_server import write_program
 from tests.polling import eventually

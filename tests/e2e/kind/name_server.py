@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from ipaddress import ip_address
 
-from agent.network.dns.upstream import HostServers
+from shoal.common.dns.upstream import HostServers
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.tools import tool

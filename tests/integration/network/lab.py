@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from agent.network import netns
 from agent.network.desired_state import (
     Attachment,
     Backend,
@@ -21,6 +20,7 @@ from agent.network.desired_state import (
 )
 from agent.network.host_network import HostNetwork
 from agent.network.link_plan import KernelNames
+from shoal.common.linux import netns
 
 OUTSIDE = "o"
 ADDRESSES = {"a": "10.99.0.1", "b": "10.99.0.2", "c": "10.99.0.3", OUTSIDE: "10.99.0.9"}

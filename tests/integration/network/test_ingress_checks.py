@@ -11,9 +11,9 @@ from typing import NamedTuple
 import pytest
 
 from agent.ingress.path_checks import Ingress, PathChecks, ServingProxy, routed_tasks
-from agent.network.netns import in_namespace
 from agent.network.proxy_access import route_through_gateway
 from shoal.common.clock import SystemClock
+from shoal.common.linux.netns import in_namespace
 from shoal.model.ingress.delivery import Routing
 from tests.integration.network.lab import (
     ADDRESSES,

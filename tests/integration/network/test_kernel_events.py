@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.network import netns
 from agent.network.kernel_events import KernelEvents
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import rtnetlink
+from shoal.common.linux import netns
 from tests.integration.network.lab import in_host, namespace
 
 pytestmark = [pytest.mark.root, pytest.mark.usefixtures("lab")]

@@ -12,8 +12,8 @@ import pytest
 from agent.network.encryption.tunnel_device import TunnelDevices, TunnelSpec
 from agent.network.link_plan import kernel_names
 from agent.network.netlink.channel import Channel
-from agent.network.netns import enter
 from agent.network.tunnel_plan import ROTATE_SECONDS, TunnelPeer, inner_address
+from shoal.common.linux.netns import enter
 from shoal.model.ids import NodeID
 from tests.integration.network import lab
 from tests.polling import eventually

@@ -7,11 +7,11 @@ import msgspec
 import pytest
 
 from agent.network.desired_state import ClusterNetworks
-from agent.network.dns import messages
-from agent.network.dns.answers import Zone, answer
 from agent.network.dns.network_views import ClusterViews
 from agent.network.dns.zones import NamedContainer, local_zone
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService, Subnet
+from shoal.model.dns import messages
+from shoal.model.dns.answers import Zone, answer
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.spec.service import PortConfig
 

@@ -6,10 +6,10 @@ import struct
 import pytest
 
 from agent.network.desired_state import ClusterNetworks, Endpoint, Interface
-from agent.network.dns import messages
-from agent.network.dns.answers import answer
 from agent.network.dns.network_views import ClusterViews, app_of_container, lookup_order
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
+from shoal.model.dns import messages
+from shoal.model.dns.answers import answer
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.stack_labels import APP_LABEL
 

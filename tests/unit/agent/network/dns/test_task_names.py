@@ -4,10 +4,10 @@ import dnslib
 import pytest
 
 from agent.network.desired_state import ClusterNetworks
-from agent.network.dns import messages
-from agent.network.dns.answers import answer
 from agent.network.dns.network_views import ClusterViews, lookup_order
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
+from shoal.model.dns import messages
+from shoal.model.dns.answers import answer
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 
 NETWORK, NODE, DB = NetworkID("net"), NodeID("n"), ServiceID("db")

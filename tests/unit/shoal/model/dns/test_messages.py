@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agent.network.dns import messages
+from shoal.model.dns import messages
 
 label = st.text("abcXYZ019-_", min_size=1, max_size=20)
 name = st.lists(label, min_size=1, max_size=6).map(".".join)

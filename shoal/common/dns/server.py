@@ -13,9 +13,9 @@ from collections.abc import Callable, Sequence
 import msgspec
 import structlog
 
-from agent.network.dns import messages
-from agent.network.dns.answers import Zone, answer
-from agent.network.dns.upstream import OpenSocket, query_servers
+from shoal.common.dns.upstream import OpenSocket, query_servers
+from shoal.model.dns import messages
+from shoal.model.dns.answers import Zone, answer
 
 _log = structlog.get_logger(__name__)
 _MAX_BATCH = 32

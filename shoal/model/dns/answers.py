@@ -1,6 +1,6 @@
 """Answers a container's DNS query from the names on its networks. Pure.
 
-A zone holds one network's names; `zones` builds it once for all containers. Zones are searched
+A zone holds one network's names; the agent builds it for all containers. Zones are searched
 in the container's network order, and the first with an IPv4 or IPv6 address for the name
 answers. As in Docker, results of two networks are never mixed. `name` and `name.network` are
 equivalent.
@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from agent.network.dns import messages
+from shoal.model.dns import messages
 
 Shuffle = Callable[[list[bytes]], None]
 

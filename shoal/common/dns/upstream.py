@@ -17,8 +17,8 @@ from pathlib import Path
 
 import structlog
 
-from agent.network.dns import messages
 from shoal.common.clock import monotonic
+from shoal.model.dns import messages
 from shoal.model.formats.addresses import is_ip_address
 
 _log = structlog.get_logger(__name__)

@@ -5,9 +5,12 @@ in it. The functions change the calling thread only. Python has them in `os` fro
 """
 
 import contextlib
+import fcntl
 import os
+import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import TypeVar
 
 import structlog
 
@@ -16,6 +19,8 @@ from shoal.common.linux import libc
 _log = structlog.get_logger(__name__)
 
 _RETURN_TRIES, _RETURN_PAUSE_SECONDS = 100, 0.05
+_SIOCGSKNS = 0x894C
+T = TypeVar("T")
 
 
 def enter(descriptor: int) -> None:
@@ -56,8 +61,35 @@ def in_namespace(descriptor: int) -> Iterator[None]:
         os.close(own)
 
 
+def open_socket_beside(sibling: int, family: int, kind: int) -> socket.socket:
+    """Open a socket in the network namespace of another socket."""
+    flags = socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
+    return run_beside(sibling, lambda: socket.socket(family, kind | flags))
+
+
+def run_beside(sibling: int, work: Callable[[], T]) -> T:
+    """Call a function in the namespace of a socket."""
+    with _namespace_of(sibling) as descriptor, in_namespace(descriptor):
+        return work()
+
+
+def are_in_same_namespace(first: int, second: int) -> bool:
+    """Whether two sockets were opened in the same network namespace."""
+    with _namespace_of(first) as one, _namespace_of(second) as other:
+        return os.path.sameopenfile(one, other)
+
+
+@contextlib.contextmanager
+def _namespace_of(sibling: int) -> Iterator[int]:
+    descriptor = fcntl.ioctl(sibling, _SIOCGSKNS)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
 def _return_to(own: int) -> None:
-    """Leave a namespace, or end the agent: its later sockets and rules would be a container's.
+    """Leave a namespace, or exit: later sockets and rules would be a container's.
 
     The pauses block, because nothing else may run in this thread meanwhile.
     """

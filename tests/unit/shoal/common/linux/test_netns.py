@@ -7,8 +7,7 @@ import time
 
 import pytest
 
-from agent.network import netns
-from shoal.common.linux import libc
+from shoal.common.linux import libc, netns
 
 pytestmark = pytest.mark.root
 

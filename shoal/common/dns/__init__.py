@@ -1,0 +1,1 @@
+"""The DNS server for containers, which the agent runs, and the supervisor in its absence."""

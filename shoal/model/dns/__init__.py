@@ -1,0 +1,1 @@
+"""DNS messages, and the answers that containers get from the names on their networks."""
