@@ -4,7 +4,8 @@ It may be stopped once a replacement has taken over, and for every reason that w
 it on a reachable node.
 """
 
-from manager.orchestration.orchestrator.slots import ended_by_itself, slot_key_of
+from manager.lifecycle.restart_policy import ended_by_itself
+from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.store.keys import object_key
 from manager.view import creation_order
 from shoal.model.ids import NodeID, TaskID

@@ -22,6 +22,7 @@ from manager.apps.rollout.wording import failure_of, state_word, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import (
@@ -30,11 +31,7 @@ from manager.orchestration.orchestrator.fallback import (
     has_working_spec,
 )
 from manager.orchestration.orchestrator.readiness import Readiness, update_state
-from manager.orchestration.orchestrator.slots import (
-    ended_by_itself,
-    has_same_tasks,
-    unreachable,
-)
+from manager.orchestration.orchestrator.slots import has_same_tasks, unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import Enum, auto
 
-from manager.orchestration.orchestrator.slots import ended_by_itself
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.defaults import update_rule

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,
@@ -16,7 +17,7 @@ from manager.orchestration.orchestrator.readiness import (
     readiness_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
+from manager.orchestration.orchestrator.slots import by_slot
 from manager.serving import gets_requests, is_unhealthy, is_wanted_and_running
 from manager.view import View, creation_order
 from shoal.model.objects import Service, Task

@@ -6,13 +6,13 @@ unhealthy. The member of a cluster may keep running, and then counts as not runn
 
 import msgspec
 
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
     SlotKey,
     by_slot,
-    ended_by_itself,
     is_finished,
     why_it_must_leave,
 )

@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.lifecycle.restart_policy import ended_by_itself, ended_with_owner, may_restart
 from manager.orchestration.orchestrator.app_rollbacks import backoff, is_restoring
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.image_first import create_beside
@@ -27,10 +28,7 @@ from manager.orchestration.orchestrator.new_tasks import (
 )
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
-    ended_by_itself,
-    ended_with_owner,
     is_finished,
-    may_restart,
     stopping,
     unreachable,
     why_it_must_leave,

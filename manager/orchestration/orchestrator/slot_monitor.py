@@ -5,13 +5,9 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.orchestration.orchestrator.slots import (
-    SlotKey,
-    awaits_reboot,
-    ended_by_itself,
-    slot_key_of,
-)
+from manager.orchestration.orchestrator.slots import SlotKey, awaits_reboot, slot_key_of
 from manager.serving import awaits_successor, is_unhealthy
 from manager.start_failures import is_blamed_on_node
 from manager.stop_times import stop_time

@@ -8,24 +8,22 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from manager.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
 from manager.orchestration.orchestrator import waivers
 from manager.orchestration.orchestrator.sidecar_pairs import why_it_follows_owner
 from manager.view import View, creation_order
 from shoal.model.constraints import without_constraints
-from shoal.model.defaults import endpoint_of, restart_rule
+from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
-from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
-from shoal.model.states import Availability, NodeState, RestartCondition, TaskState
-from shoal.model.stored_causes import Why, ended_with_host, parse_cause
+from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 SlotKey = tuple[int, str]
 """(slot number, "") in replicated services, (0, node id) in global ones."""
-
-_BY_ITSELF = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
 
 def slot_key_of(task: Task) -> SlotKey:
@@ -42,17 +40,6 @@ def by_slot(tasks: Iterable[Task]) -> dict[SlotKey, list[Task]]:
         if len(found) > 1:
             found.sort(key=creation_order)
     return dict(sorted(tasks_by_slot.items()))
-
-
-def ended_by_itself(task: Task) -> bool:
-    """Whether the task completed, failed or was rejected, other than by a power loss."""
-    return task.status.state in _BY_ITSELF and not ended_with_host(task.status.err)
-
-
-def ended_with_owner(task: Task) -> bool:
-    """Whether a wanted sidecar was stopped because its owner's container exited."""
-    is_stopped = task.status.state is TaskState.SHUTDOWN
-    return is_stopped and task.wanted and is_sidecar(task.service_spec)
 
 
 def stopping(task: Task) -> bool:
@@ -99,38 +86,6 @@ def unreachable(view: View, task: Task) -> bool:
     return node is None or node.state is NodeState.DOWN or _never_accepted(node, task)
 
 
-def may_restart(task: Task, history: Sequence[Task]) -> bool:
-    """Whether the restart policy allows a new task after the end of `task`.
-
-    Attempts are the slot's earlier tasks of the same spec version that exited on their own
-    within the policy's window. Tasks that were stopped, or ended with their host, do not count.
-    """
-    if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
-        return True
-    rule = restart_rule(task.service_spec)
-    if rule.condition is RestartCondition.NONE:
-        return False
-    if (
-        rule.condition is RestartCondition.ON_FAILURE
-        and task.status.state is TaskState.COMPLETE
-    ):
-        return False
-    if not rule.max_attempts:
-        return True
-    since = task.status.timestamp - rule.window if rule.window else None
-    earlier = [
-        other
-        for other in history
-        if other.id != task.id
-        and other.spec_version == task.spec_version
-        and other.job_iteration == task.job_iteration
-        and ended_by_itself(other)
-        and creation_order(other) < creation_order(task)
-        and (since is None or other.status.timestamp >= since)
-    ]
-    return len(earlier) < rule.max_attempts
-
-
 def last_task(tasks: Sequence[Task]) -> Task | None:
     """Return the task whose exit decides whether the slot needs a restart.
 
@@ -155,7 +110,7 @@ def is_finished(tasks: Sequence[Task]) -> bool:
     job.
     """
     last = last_task(tasks)
-    return last is not None and last.status.state in _BY_ITSELF and not may_restart(last, tasks)
+    return last is not None and last.status.state in OWN_ENDS and not may_restart(last, tasks)
 
 
 class OutdatedTasks(msgspec.Struct):

@@ -16,8 +16,9 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.keyed_kinds import APP_HISTORY, records_of
+from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
+from manager.orchestration.orchestrator.slots import by_slot
 from manager.start_failures import SPARE_TRIES, start_error
 from manager.view import View
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of

@@ -12,11 +12,12 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.capabilities import has_capability
+from manager.lifecycle.restart_policy import may_restart
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.global_nodes import takes_tasks_now
 from manager.orchestration.orchestrator.node_health import cluster_grace_period
-from manager.orchestration.orchestrator.slots import may_restart, slot_key_of
+from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.replicas import effective_replicas
 from manager.serving import gets_requests, is_unhealthy
 from manager.store.keyed_changes import put
