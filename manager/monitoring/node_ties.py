@@ -5,11 +5,11 @@ from shlex import join
 from typing import NamedTuple
 
 from manager.apps.volumes.writable_bind_advice import is_data_file
+from manager.node_fit.filters import demand_of
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.orchestration.scheduler.filters import demand_of
-from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import path_rules, pins_of
-from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_claims import report_of

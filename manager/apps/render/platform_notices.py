@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from manager.orchestration.scheduler import filters
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit import filters
+from manager.node_fit.nodeinfo import Load
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.node_platforms import platform_name, platform_of, supports

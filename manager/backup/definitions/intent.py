@@ -25,8 +25,8 @@ from manager.backup.definitions.definition import AppDefinition
 from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import visible_networks
 from manager.control.secrets_and_configs import secret_bytes
-from manager.orchestration.scheduler import filters
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit import filters
+from manager.node_fit.nodeinfo import Load
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import delete, put
 from manager.view import View

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from manager.orchestration.scheduler import filters
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit import filters
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import refusal
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
-from manager.orchestration.scheduler.pipeline import refusal
 from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins

@@ -12,9 +12,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.member_groups import groups_of_app
+from manager.node_fit.filters import Demand
+from manager.node_fit.nodeinfo import Load
 from manager.orchestration.scheduler import port_nodes
-from manager.orchestration.scheduler.filters import Demand
-from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import (
     path_rules,
     pinned_node,

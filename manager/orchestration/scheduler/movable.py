@@ -5,11 +5,11 @@ from collections.abc import Sequence
 from functools import partial
 
 from manager.member_groups import group_of
+from manager.node_fit.filters import Filter, demand_of
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.app_nodes import AppNodes
-from manager.orchestration.scheduler.filters import Filter, demand_of
 from manager.orchestration.scheduler.move_targets import is_own_failure
-from manager.orchestration.scheduler.nodeinfo import Load
-from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of

@@ -2,8 +2,8 @@
 
 from datetime import datetime
 
-from manager.orchestration.scheduler.filters import Demand, Filter
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit.filters import Demand, Filter
+from manager.node_fit.nodeinfo import Load
 from manager.start_failures import AVOIDED_FOR, start_error
 from manager.view import View
 from shoal.model.ids import NodeID, ServiceID

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from datetime import datetime
 
-from manager.orchestration.scheduler.filters import demand_of
-from manager.orchestration.scheduler.nodeinfo import Load
-from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
+from manager.node_fit.filters import demand_of
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes

@@ -16,17 +16,17 @@ from zlib import crc32
 
 import msgspec
 
-from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
-from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
-from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
-from manager.orchestration.scheduler.nodeinfo import Load
-from manager.orchestration.scheduler.path_pins import placement_of, written_paths
-from manager.orchestration.scheduler.pipeline import (
+from manager.node_fit.filters import Demand, Filter, demand_of
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import (
     ENOUGH_NODES,
     explain,
     refusal,
     relevant_filters,
 )
+from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
+from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
+from manager.orchestration.scheduler.path_pins import placement_of, written_paths
 from manager.orchestration.scheduler.replicated_volumes import volumes_to_create
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import Rank, SpreadTree, label_readers

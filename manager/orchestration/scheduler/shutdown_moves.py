@@ -11,8 +11,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.node_fit.nodeinfo import Load
 from manager.orchestration.scheduler.app_nodes import AppNodes
-from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.schedule import SchedulingPass
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data

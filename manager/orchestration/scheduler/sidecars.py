@@ -10,10 +10,10 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.node_fit.filters import Demand, Filter, demand_of
+from manager.node_fit.nodeinfo import Load
+from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.app_nodes import AppNodes
-from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
-from manager.orchestration.scheduler.nodeinfo import Load
-from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
 from manager.serving import kept_predecessor
 from manager.sidecars import (

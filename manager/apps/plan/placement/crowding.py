@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from manager.apps.plan.placement.members import Member
-from manager.orchestration.scheduler.filters import demand_of
+from manager.node_fit.filters import demand_of
 from manager.view import View
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.host_paths import concurrent_tasks

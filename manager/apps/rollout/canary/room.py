@@ -1,6 +1,6 @@
 """Tells whether removing a candidate would let a waiting task start. Pure."""
 
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit.nodeinfo import Load
 from manager.view import View
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.objects import Node, Task

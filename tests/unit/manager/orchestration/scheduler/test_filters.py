@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.scheduler import filters, pipeline
-from manager.orchestration.scheduler.filters import Demand, demand_of
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit import filters, pipeline
+from manager.node_fit.filters import Demand, demand_of
+from manager.node_fit.nodeinfo import Load
 from manager.store.tables import Tables
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
-from manager.orchestration.scheduler import pipeline, schedule
+from manager.node_fit import pipeline
+from manager.orchestration.scheduler import schedule
 from manager.orchestration.scheduler.spread import SpreadTree, label_readers
 from manager.store.tables import Tables
 from shoal.model.changes import NOTHING, Decision

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from manager.orchestration.scheduler.filters import (
+from manager.node_fit.filters import (
     NODE_FILTERS,
     Demand,
     Filter,
@@ -16,7 +16,7 @@ from manager.orchestration.scheduler.filters import (
     resources,
     subnet,
 )
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit.nodeinfo import Load
 from shoal.model.objects import Node
 from shoal.model.stored_causes import StoredCause, Why
 

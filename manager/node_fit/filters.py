@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from manager.orchestration.scheduler.nodeinfo import Load
+from manager.node_fit.nodeinfo import Load
 from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument

@@ -1,0 +1,1 @@
+"""Tells whether a node can run a task, for the scheduler and all that ask as it does. Pure."""
