@@ -46,7 +46,7 @@ def is_up(task: Task) -> bool:
 
 
 def is_unhealthy(task: Task) -> bool:
-    """Whether the task is unhealthy but keeps running, as the member of a cluster does."""
+    """Whether the task is unhealthy but keeps running, because its agent spares it."""
     return parse_cause(task.status.err).kind is Why.UNHEALTHY and not task.ended
 
 

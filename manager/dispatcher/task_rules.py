@@ -15,6 +15,7 @@ from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.changes import Event
+from shoal.model.defaults import restart_rule
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 
@@ -75,6 +76,8 @@ def _affected_apps(event: Event) -> Iterable[str]:
             return (event.object.id.split("/")[1],)
         case SpecJournal():
             return (event.object.id.split("/")[1],)
+        case Task() as task if task.ended and restart_rule(task.service_spec).max_attempts:
+            return (app_of(task.service_spec.labels),)  # it counts as an attempt, or no longer
         case UnhealthyMember() as record:
             return (record.app,)
         case _:

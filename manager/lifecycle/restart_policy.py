@@ -1,6 +1,7 @@
 """Tells how a task has ended, and whether its restart policy allows another one. Pure."""
 
 from collections.abc import Sequence
+from datetime import datetime
 
 from manager.view import creation_order
 from shoal.model.defaults import restart_rule
@@ -23,11 +24,11 @@ def ended_with_owner(task: Task) -> bool:
     return is_stopped and task.wanted and is_sidecar(task.service_spec)
 
 
-def may_restart(task: Task, history: Sequence[Task]) -> bool:
+def may_restart(task: Task, history: Sequence[Task], ends_at: datetime | None = None) -> bool:
     """Whether the restart policy allows a new task after the end of `task`.
 
-    Attempts are the slot's earlier tasks of the same spec version that exited on their own
-    within the policy's window. Tasks that were stopped, or ended with their host, do not count.
+    `history` has the tasks of its slot. A task that still runs is judged as if it failed at
+    `ends_at`, or else at the time of its status.
     """
     if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
         return True
@@ -41,8 +42,19 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
         return False
     if not rule.max_attempts:
         return True
-    since = task.status.timestamp - rule.window if rule.window else None
-    earlier = [
+    attempts = used_attempts(task, history, ends_at or task.status.timestamp)
+    return len(attempts) < rule.max_attempts
+
+
+def used_attempts(task: Task, history: Sequence[Task], at: datetime) -> list[Task]:
+    """Return the slot's earlier tasks that count toward the task's `max_attempts`.
+
+    They have the same spec version, and exited on their own within the policy's window. Tasks
+    that were stopped, or ended with their host, do not count.
+    """
+    window = restart_rule(task.service_spec).window
+    since = at - window if window else None
+    return [
         other
         for other in history
         if other.id != task.id
@@ -52,4 +64,3 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
         and creation_order(other) < creation_order(task)
         and (since is None or other.status.timestamp >= since)
     ]
-    return len(earlier) < rule.max_attempts

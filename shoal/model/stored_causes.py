@@ -30,7 +30,7 @@ class Why(Enum):
     EXITED_BECAUSE = "task: non-zero exit ({subject}): {inner}"
     EXITED = "task: non-zero exit ({subject}){detail}"  # an agent may add the image's damage
     INTERRUPTED = "task: {inner}"
-    UNHEALTHY = "unhealthy container"  # it keeps running, as the member of a cluster does
+    UNHEALTHY = "unhealthy container"  # it keeps running, because it is spared
     CHECK_FAILED = "its last health check has failed"  # such a task's check has retries left
     SLOW_START = "not healthy yet; it keeps running, because it may be migrating data"
     STOPPED_UNHEALTHY = "dockerexec: unhealthy container"
@@ -86,6 +86,7 @@ class Why(Enum):
     AT_ONCE = "replacing all tasks at once"
     STANDS_BY = "stands by in case its successor fails"  # that update has replaced it
     IMAGE_FIRST = "update; the old task stops once this one is prepared"
+    ENDED = "ended"  # it had ended before a manager gave it up
     # The message of an update, or of a rollout's failure.
     UPDATE_PAUSED = "update paused due to failure or early termination of task {detail}"
     ROLLBACK_PAUSED = "rollback paused due to failure or early termination of task {detail}"

@@ -12,6 +12,7 @@ from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.orchestrator.unhealthy_members import is_member
 from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
@@ -21,10 +22,10 @@ from shoal.model.apps.settings import AppSettings, secret_name
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.constraints import first_unmet
-from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
+from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.resources import reservations_of
-from shoal.model.states import NodeState, UpdateState
+from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 
 ADD_HOST = Action(label="Add a node", command="shoal node add USER@HOST", link="/hosts?add=1")
@@ -55,7 +56,7 @@ def _follows_update(service: Service, task: Task | None) -> bool:
     status = service.update_status
     if service.previous_spec is None or status is None:
         return False
-    if task is not None and is_unhealthy(task):  # else the cause is likely its cluster
+    if task is not None and is_unhealthy(task):  # else the cause is likely not the update
         has_failed_update = service.update is not None and task.id in service.update.failed
         return has_failed_update and status.state is UpdateState.PAUSED
     if status.state is UpdateState.COMPLETED and task is not None:
@@ -124,9 +125,9 @@ def _against_failure(
     elif cause.kind is ProblemKind.WRONG_SECRET:
         yield make.edit("Add the secret", "--secret-add SECRET")
     elif task is not None and is_unhealthy(task):
-        pass  # an edit would restart the member, which may be sound
+        yield from _against_unhealthy(view, task, make)
     elif cause.kind is ProblemKind.UNHEALTHY:
-        yield make.edit("Edit the health check", "--health-cmd COMMAND")
+        yield make.edit_health_check()
     elif cause.kind is ProblemKind.OUT_OF_MEMORY and task and (limit := memory_limit(task)):
         yield raise_memory_limit(make, limit)
     else:
@@ -134,6 +135,13 @@ def _against_failure(
     if standing.tasks.given_up:
         yield make.restart()
     yield make.tasks() if cause.kind is ProblemKind.CANNOT_START else make.logs()
+
+
+def _against_unhealthy(view: View, task: Task, make: ServiceActions) -> Iterator[Action]:
+    """Advise on a task that keeps running. A member or a job may be sound, and must go on."""
+    if not (is_job(task.service_spec) or is_member(view, task)):
+        was_healthy = task.status.state is TaskState.RUNNING
+        yield make.restart("Restart") if was_healthy else make.edit_health_check()
 
 
 def raise_memory_limit(make: ServiceActions, limit: int) -> Action:

@@ -46,11 +46,9 @@ class ServiceActions:
             label=label, command=self._update(), request=self._request(SERVICE_RESUME)
         )
 
-    def restart(self) -> Action:
+    def restart(self, label: str = "Start again") -> Action:
         command = self._update("--force")
-        return Action(
-            label="Start again", command=command, request=self._request(SERVICE_RESTART)
-        )
+        return Action(label=label, command=command, request=self._request(SERVICE_RESTART))
 
     def scale(self, replicas: int) -> Action:
         return Action(
@@ -106,6 +104,9 @@ class ServiceActions:
     def edit(self, label: str = "Edit the service", flags: str = "OPTIONS") -> Action:
         link = f"/services/{self._first}/spec"
         return Action(label=label, command=self._update(flags), link=link)
+
+    def edit_health_check(self) -> Action:
+        return self.edit("Edit the health check", "--health-cmd COMMAND")
 
     def logs(self) -> Action:
         command = f"docker service logs --tail 100 {quote(self._first)}"

@@ -16,7 +16,7 @@ from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
-from manager.orchestration.orchestrator.unhealthy_members import why_kept
+from manager.orchestration.orchestrator.unhealthy_members import is_member, why_kept
 from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -62,11 +62,16 @@ class Trouble(Struct, frozen=True):
         return max(standing.serving - sum(1 for _ in looping), 0)
 
     @property
+    def is_unhealthy(self) -> bool:
+        """Whether its task is unhealthy, and keeps running."""
+        return self.task is not None and is_unhealthy(self.task)
+
+    @property
     def severity(self) -> Severity:
         if self.is_early:
             return Severity.WARNING
         if is_job(self.standing.service.spec):
-            return Severity.ERROR
+            return Severity.WARNING if self.is_unhealthy else Severity.ERROR
         if self.serving and self.cause.kind in (
             ProblemKind.ROLLED_BACK,
             ProblemKind.ROLLOUT_STUCK,
@@ -85,11 +90,12 @@ class Trouble(Struct, frozen=True):
                 else f"{self.name} is still starting"
             )
         if is_job(standing.service.spec):
-            return f"Job {self.name} does not complete"
+            state = "is unhealthy" if self.is_unhealthy else "does not complete"
+            return f"Job {self.name} {state}"
         if self.cause.kind is ProblemKind.ROLLED_BACK:
             return f"The update of {self.name} was rolled back"
-        if self.task is not None and is_unhealthy(self.task):
-            return f"Member {self.name} is unhealthy"
+        if self.is_unhealthy:
+            return f"{self.name} is unhealthy"
         if not self.serving:
             return f"{self.name} is down"
         if (
@@ -158,7 +164,8 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     reason = f"{cause.reason} {_outlook(first)}".strip()
     since = min(trouble.since for trouble in troubles)
     if task is not None and is_unhealthy(task):
-        reason = f"{reason} {_outlook_of_member(view, task)}"
+        effect = f"Member {effect}" if is_member(view, task) else effect
+        reason = f"{reason} {_outlook_of_unhealthy(view, task, facts.now)}"
         since = record.created_at if (record := record_of(view, task)) else facts.now
     recovery = restore_advice(
         view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now
@@ -183,13 +190,14 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     )
 
 
-def _outlook_of_member(view: View, task: Task) -> str:
-    why = why_kept(view, task)
-    return sentences(
-        f"It keeps running, because {why}" if why else "",
-        "" if why else "It will be replaced if the other members stay healthy",
-        "Until it is healthy, only the services of its app reach it",
-    )
+def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:
+    fate = "It is being replaced"
+    if why := why_kept(view, task, now):
+        fate = f"It keeps running, because {why}"
+    elif is_member(view, task):
+        fate = "It will be replaced if the other members stay healthy"
+    reach = "Until it is healthy, only the services of its app reach it"
+    return sentences(fate, "" if is_job(task.service_spec) else reach)
 
 
 def _outlook(trouble: Trouble) -> str:

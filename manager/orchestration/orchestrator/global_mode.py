@@ -9,6 +9,7 @@ still runs when the node returns.
 from collections.abc import Sequence
 from datetime import datetime
 
+from manager.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
 from manager.orchestration.orchestrator import one_shots, waivers
 from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
@@ -76,7 +77,8 @@ def _for_node(
     slot_key: SlotKey = (0, str(node.id))
     if any(task.wanted for task in tasks):
         return heal(make, slot_key, tasks)
-    if takes_tasks_now(make.view, node) and not is_finished(tasks):
+    is_over = is_finished(tasks) and not was_stopped_while_unhealthy(tasks[-1])
+    if takes_tasks_now(make.view, node) and not is_over:
         created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
         return [Group((created,), reason="a task for the node")]
     return []

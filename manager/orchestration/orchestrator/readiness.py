@@ -1,7 +1,7 @@
 """Classifies a service's tasks by their progress towards its current spec. Pure.
 
 A task with a health check is RUNNING only once it is healthy, and is stopped if it becomes
-unhealthy. The member of a cluster may keep running, and then counts as not running yet.
+unhealthy. A task that is spared keeps running, and then counts as not running yet.
 """
 
 import msgspec
@@ -72,8 +72,14 @@ class Readiness(msgspec.Struct, kw_only=True):
 
     @property
     def blocked(self) -> Task | None:
-        """A pending task that reports an error."""
-        return next((task for task in self.coming if task.status.err), None)
+        """A pending task that reports an error. A failing health check blocks no job."""
+        errors = (task for task in self.coming if task.status.err)
+        return next((task for task in errors if not _is_job_with_failing_check(task)), None)
+
+
+def _is_job_with_failing_check(task: Task) -> bool:
+    is_failing = parse_cause(task.status.err).kind in (Why.UNHEALTHY, Why.CHECK_FAILED)
+    return is_failing and is_job(task.service_spec)
 
 
 def readiness_of(view: View, service: Service) -> Readiness:

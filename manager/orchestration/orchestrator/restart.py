@@ -124,7 +124,7 @@ def _finish_replacement(
     dead = [task for task in tasks if task.wanted and task.ended]
     if not dead:
         return []
-    changes: list[Change] = [make.stop(task, "ended") for task in dead]
+    changes: list[Change] = [make.stop(task, Why.ENDED().text) for task in dead]
     living = [task for task in tasks if task.wanted and not task.ended]
     last = max(dead, key=creation_order)
     due = len(living) == 1 and make.is_outdated(living[0]) and not make.is_outdated(last)
@@ -146,7 +146,7 @@ def _move_to_other_node(
     newest = max(leaving, key=creation_order)
     why = why_it_must_leave(make.view, newest) or ""
     changes: list[Change] = [
-        make.stop(task, why_it_must_leave(make.view, task) or "ended")
+        make.stop(task, why_it_must_leave(make.view, task) or Why.ENDED().text)
         for task in (*leaving, *dead)
     ]
     if not slot_key[1]:
@@ -169,7 +169,7 @@ def _replace_start_first(
     """
     why = why_it_must_leave(make.view, running) or ""
     changes: list[Change] = [
-        make.stop(task, why_it_must_leave(make.view, task) or "ended")
+        make.stop(task, why_it_must_leave(make.view, task) or Why.ENDED().text)
         for task in tasks
         if task.wanted and task is not running
     ]
@@ -208,7 +208,7 @@ def _restart(
     The newest task is chosen, preferring up-to-date tasks over outdated ones.
     """
     newest = max(dead, key=lambda task: (not make.is_outdated(task), creation_order(task)))
-    changes: list[Change] = [make.stop(task, "ended") for task in dead]
+    changes: list[Change] = [make.stop(task, Why.ENDED().text) for task in dead]
     if (delay := _restart_delay(make, newest, tasks)) is not None:
         # The delay throttles crash loops, so it is skipped after a reboot.
         has_rebooted = (

@@ -1,9 +1,9 @@
-"""Decides when the unhealthy member of a cluster is replaced. Pure.
+"""Decides when an unhealthy task that its agent has spared is replaced. Pure.
 
-Keyed by app. An agent never stops such a member by itself: a health check that needs a quorum
-fails on all members at once, and many programs do not recover from a stop of all. The member
-is replaced once it has been the only unhealthy one for long enough that the others' checks
-would have failed too.
+Keyed by app. An agent never stops the member of a cluster by itself: a health check that needs
+a quorum fails on all members at once, and many programs do not recover from a stop of all. The
+member is replaced once it has been the only unhealthy one for long enough that the others'
+checks would have failed too. Any other task is replaced once `why_not_replaced` allows it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,12 +12,11 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.capabilities import has_capability
-from manager.lifecycle.restart_policy import may_restart
+from manager.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.global_nodes import takes_tasks_now
 from manager.orchestration.orchestrator.node_health import cluster_grace_period
-from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.replicas import effective_replicas
 from manager.serving import gets_requests, is_unhealthy
 from manager.store.keyed_changes import put
@@ -59,14 +58,21 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             if record != stored:
                 witnesses = tuple(peer.id for peer in _peer_tasks(view, task))
                 verdict = "is replaced" if record.is_replaced else "keeps running"
-                reason = f"unhealthy member {task.name} {verdict}"
+                reason = f"unhealthy task {task.name} {verdict}"
                 groups.append(Group((put(view, record),), reason, unchanged_statuses=witnesses))
-    groups += (Group((Delete(r),), "the member is healthy or gone") for r in records.values())
+    groups += (Group((Delete(r),), "the task is healthy or gone") for r in records.values())
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
 
 
-def why_kept(view: View, task: Task) -> str:
-    """Return why an unhealthy member must not be replaced now, or ""."""
+def is_member(view: View, task: Task) -> bool:
+    """Whether the task's service is a member of a cluster."""
+    return bool(_members(view, task))
+
+
+def why_kept(view: View, task: Task, now: datetime) -> str:
+    """Return why an unhealthy task must not be replaced now, or ""."""
+    if (why := why_not_replaced(view, task, now)) or not is_member(view, task):
+        return why
     if absent := [
         short_name(s.spec) for s in _members(view, task) if _is_absent(view, s, task)
     ]:
@@ -78,9 +84,6 @@ def why_kept(view: View, task: Task) -> str:
     own = view.node(task.node_id) if task.node_id is not None else None
     if own is None or not takes_tasks_now(view, own):
         return "its node takes no new tasks"
-    tasks = view.tasks_of_service(task.service_id)
-    if not may_restart(task, [t for t in tasks if slot_key_of(t) == slot_key_of(task)]):
-        return "its restart policy allows no replacement"
     return ""
 
 
@@ -88,10 +91,11 @@ def _judged(
     view: View, task: Task, record: UnhealthyMember, now: datetime
 ) -> tuple[UnhealthyMember, datetime | None]:
     """Return the record as it should be now, and when its wait ends."""
-    if why_kept(view, task):
-        return replace(record, alone_since=None, is_replaced=False), None
-    if record.is_replaced:
-        return record, None
+    if why_kept(view, task, now):
+        kept = replace(record, alone_since=None, is_replaced=False)
+        return kept, next_attempt_at(view, task, now)
+    if record.is_replaced or not is_member(view, task):
+        return replace(record, is_replaced=True), None
     peers = _peer_tasks(view, task)
     wait = max(map(_probe_time, peers), default=timedelta()) + MARGIN
     wait += cluster_grace_period(view)  # until then, a cut-off node looks connected

@@ -62,8 +62,8 @@ class ProblemKind(StrEnum):
     from the third). As a warning: a kernel cannot apply memory limits.
     """
     UNHEALTHY = "unhealthy"
-    """A task's last health check failed. A [cluster
-    member](docs/reference/services.md#when-a-member-is-unhealthy) may keep running.
+    """A task's last health check failed. It [may keep
+    running](docs/reference/services.md#health-checks).
     """
     CRASH_LOOP = "crash-loop"
     """Two or more tasks in a row crashed, or a daemon or a part of the agent keeps failing."""

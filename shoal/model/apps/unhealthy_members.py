@@ -1,4 +1,4 @@
-"""The leader's record of an unhealthy member of a cluster, which keeps running."""
+"""The leader's record of an unhealthy task that keeps running, such as a cluster's member."""
 
 from datetime import datetime
 
@@ -6,10 +6,11 @@ from shoal.model.objects import KeyedObject
 
 
 class UnhealthyMember(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Exists while a member's task is unhealthy. Keyed by `<app>/<task>`.
+    """Exists while a spared task is unhealthy. Keyed by `<app>/<task>`.
 
     Attributes:
-        alone_since: since when all other members are healthy; None while it must keep running.
+        alone_since: since when all other members of its cluster are healthy; None while it
+            must keep running.
         is_replaced: its agent is to stop it, like the unhealthy task of any other service.
     """
 

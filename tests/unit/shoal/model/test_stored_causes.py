@@ -147,6 +147,7 @@ RELEASED = {
     "the IP address 10.0.0.1 of its port is missing": Why.NO_PORT_ADDRESS("10.0.0.1"),
     "node w1 is shutting down": Why.SHUTTING_DOWN("w1"),
     "its node could not start it: no progress": Why.STALLED(detail="no progress"),
+    "ended": Why.ENDED(),
     "replacing all tasks at once": Why.AT_ONCE(),
     "stands by in case its successor fails": Why.STANDS_BY(),
     "update; the old task stops once this one is prepared": Why.IMAGE_FIRST(),
