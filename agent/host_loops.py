@@ -121,6 +121,7 @@ def _observation(parts: AgentParts) -> list[Loop]:
         Loop("log archive", parts.engine.log_archive.run),
         Loop("manager watch", partial(watch_manager, config.host)),
         Loop("recent activity", parts.activity.run),
+        Loop("data outside volumes", parts.engine.data_watch.run, period=10),
         Loop("starvation", partial(report_starvation, problems, waited_seconds)),
     ]
     if address := config.host.metrics_address:

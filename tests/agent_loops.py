@@ -30,6 +30,7 @@ LOOPS = {
     "log archive": "LogArchive.run LogArchive.may_have",
     "manager watch": "watch_manager _ask",
     "recent activity": "RecentActivity.run RecentActivity.refresh",
+    "data outside volumes": "DataWatch.run DataWatch._watched",
     "starvation": "report_starvation waited_seconds",
     "metrics": "serve_metrics MetricsHandler.serve",
     "API on TCP": "TcpAccess._listen TcpAccess._forward",

@@ -25,9 +25,10 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.disk_space import file_system_of, full_disk_warning
 from shoal.model.api import shoal_routes
 from shoal.model.api.host_problems import DISK_FULL
-from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
+from shoal.model.api.host_usage import SEARCH_SECONDS, USAGE_SECONDS, HealthCheck, HostUsage
 
 _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
+_SHORT_SEARCH_SECONDS = 0.3
 
 
 class NetworkProbes(NamedTuple):
@@ -64,6 +65,7 @@ def add_usage_route(
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
             oom_kills=activity.oom_kills,
+            container_data=engine.data_watch.report(),
             unreachable_nodes=peers.unreachable,
             lossy_nodes=peers.quality.lossy,
             large_packets_lost=peers.quality.dropping_large,
@@ -74,6 +76,10 @@ def add_usage_route(
 
     async def serve(call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
+        if services := call.texts("service"):
+            await engine.data_watch.search_services(services, SEARCH_SECONDS)
+        elif call.flag("search"):
+            await engine.data_watch.refresh(_SHORT_SEARCH_SECONDS)
         await stream.json(await measure())
         while call.flag("follow"):
             await asyncio.sleep(USAGE_SECONDS)

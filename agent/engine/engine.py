@@ -40,6 +40,7 @@ from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.damaged_records import keep_lost_volumes, load_containers
+from agent.engine.data_watch import DataWatch
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
@@ -183,6 +184,7 @@ class Engine:
             clock,
         )
         self.container_files = ContainerFiles(self._preparer, images)
+        self.data_watch = DataWatch(self.registry, volumes, images.layers, clock)
         self.execs = Execs(runtime, self._preparer, self.events)
 
     @property

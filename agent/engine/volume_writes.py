@@ -84,7 +84,7 @@ class VolumeWrites:
                 *_NETWORK_FILES,
                 *(m.destination for m in (*record.mounts, *record.files)),
             },
-            keeps_snapshots=cache(partial(_is_told_to_save, record)),
+            keeps_snapshots=cache(partial(is_told_to_save, record)),
         )
         known = await asyncio.to_thread(written_files.read_content, volume)
         if known is None or not known.is_written:
@@ -131,7 +131,7 @@ async def _store(volume: Volume, content: Content) -> None:
         _log.warning("volume's content not recorded", volume=volume.name, reason=str(error))
 
 
-def _is_told_to_save(record: Record) -> bool:
+def is_told_to_save(record: Record) -> bool:
     """Whether the user has configured snapshots. Redis also writes them without that.
 
     A configuration file that cannot be read counts, because it may ask for them. That does not

@@ -10,12 +10,16 @@ from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
+from manager.apps.intents.selection import named_services
+from manager.apps.plan.container_data import restart_risks
 from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.app_lifecycle import LifecycleRequest, RunRequest, ScaleRequest
 from shoal.model.api.apps import DeployEvent
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.capabilities import Capability
 
 
@@ -29,21 +33,27 @@ class LifecycleHandlers:
 
     @handles(shoal_routes.APP_STOP)
     async def stop(self, call: Call) -> web.StreamResponse:
-        work = Stop(self._operations, self._clock, *await self._selection(call))
+        request = await call.body(LifecycleRequest)
+        selection = await self._selection(call, request)
+        risks = await self._risks(call, request)
+        work = Stop(self._operations, self._clock, *selection)
         await require_new_managers(self._operations.memory, self._ask, Capability.APP_STOP)
-        return await _run(call, work)
+        return await _run(call, work, risks, request.confirmed)
 
     @handles(shoal_routes.APP_START)
     async def start(self, call: Call) -> web.StreamResponse:
-        selection = await self._selection(call)
+        selection = await self._selection(call, await call.body(LifecycleRequest))
         return await _run(
             call, Start(self._operations, self._clock, *selection, restarts=False)
         )
 
     @handles(shoal_routes.APP_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
-        selection = await self._selection(call)
-        return await _run(call, Start(self._operations, self._clock, *selection, restarts=True))
+        request = await call.body(LifecycleRequest)
+        selection = await self._selection(call, request)
+        risks = await self._risks(call, request)
+        work = Start(self._operations, self._clock, *selection, restarts=True)
+        return await _run(call, work, risks, request.confirmed)
 
     @handles(shoal_routes.APP_SCALE)
     async def scale(self, call: Call) -> web.StreamResponse:
@@ -76,15 +86,33 @@ class LifecycleHandlers:
     def _runs(self, call: Call) -> Runs:
         return Runs(self._operations, self._clock, self._ask, call.parts["app"])
 
-    async def _selection(self, call: Call) -> tuple[str, tuple[str, ...], timedelta]:
-        request = await call.body(LifecycleRequest)
+    async def _selection(
+        self, call: Call, request: LifecycleRequest
+    ) -> tuple[str, tuple[str, ...], timedelta]:
         timeout = patience_of(request.timeout)
         await self._operations.barrier.wait()
         return call.parts["app"], request.services, timeout
 
+    async def _risks(self, call: Call, request: LifecycleRequest) -> tuple[RiskyChange, ...]:
+        view = self._operations.memory
+        services = named_services(view, call.parts["app"], request.services)
+        return await restart_risks(view, services.values(), self._ask)
 
-async def _run(call: Call, work: Start | Stop) -> web.StreamResponse:
+
+async def _run(
+    call: Call,
+    work: Start | Stop,
+    risks: tuple[RiskyChange, ...] = (),
+    confirmed: tuple[str, ...] | None = None,
+) -> web.StreamResponse:
+    """Risks are warnings, unless the client has offered to ask its user."""
     await work.check()
     response, send = await lasting_stream(call)
+    risks = tuple(risk for risk in risks if risk.message not in (confirmed or ()))
+    if risks and confirmed is not None:
+        await send(DeployEvent(unconfirmed=risks))
+        return response
+    for notice in warning_notices(risk.message for risk in risks):
+        await send(DeployEvent(notice=notice))
     await work.run(send)
     return response

@@ -62,11 +62,12 @@ class HostUsages:
         self.silent.discard(node)
         self.long_silent.discard(node)
 
-    async def ask(self) -> None:
-        """Query each node once."""
+    async def ask(self, *, searches: bool = False) -> None:
+        """Query each node once. With `searches`, it first looks for data outside volumes."""
+        target = HOST_USAGE.path() + ("?search=1" if searches else "")
         async with asyncio.TaskGroup() as group:
             for node in self._hosts_to_read():
-                group.create_task(self._read(node, HOST_USAGE.path()), name="host usage")
+                group.create_task(self._read(node, target), name="host usage")
                 await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 
     async def follow(self) -> None:

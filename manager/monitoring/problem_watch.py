@@ -94,7 +94,7 @@ class ProblemWatch:
         pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             self._asked_at = now  # first: a short term must not spend all its time waiting
-            await self.hosts.ask()
+            await self.hosts.ask(searches=self._is_eager)
         return await self.look()
 
     async def follow(self) -> None:

@@ -97,6 +97,11 @@ UNPIN_PATHS = "shoal.volumes.unpin"
 """Service label (`/logs,...`): The [anonymous
 volumes](docs/concepts/volumes.md#anonymous-volumes) at these paths never pin the service.
 """
+IGNORE_PATHS = "shoal.volumes.ignore"
+"""Service label (`/app/index.db,...`): No warning about [data outside
+volumes](docs/reference/volumes.md#data-outside-volumes) at or below these container paths; `/`
+turns the warning off.
+"""
 SHARE_VOLUMES = "shoal.volumes.share"
 """Service label (`true`): Replicas that mount the same volume all run on its node.
 `shoal deploy` sets it, unless you set `false`.
@@ -183,7 +188,16 @@ def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
 
 def unpinned_paths(labels: Mapping[str, str]) -> list[str]:
     """Return the container paths whose anonymous volumes do not pin the service."""
-    words = (word.strip() for word in labels.get(UNPIN_PATHS, "").split(","))
+    return _paths(labels.get(UNPIN_PATHS, ""))
+
+
+def ignored_paths(labels: Mapping[str, str]) -> list[str]:
+    """Return the container paths whose data needs no volume."""
+    return _paths(labels.get(IGNORE_PATHS, ""))
+
+
+def _paths(text: str) -> list[str]:
+    words = (word.strip() for word in text.split(","))
     return [posixpath.normpath(word) for word in words if word]
 
 
@@ -200,9 +214,11 @@ def _exclusions_correction(_: str, text: str) -> str:
 
 
 def _paths_correction(name: str, text: str) -> str:
-    paths = unpinned_paths({name: text})
+    paths = _paths(text)
     if paths and all(path.startswith("/") for path in paths):
         return ""
+    if name == IGNORE_PATHS:
+        return "expected container paths, such as /app/index.db,/app/media, or / for all"
     return "expected the container paths of anonymous volumes, such as /logs,/app/node_modules"
 
 
@@ -288,6 +304,7 @@ OF_SERVICES: Mapping[str, Check] = {
     CHECK_DATA: _bool_correction,
     PIN_VOLUMES: _bool_correction,
     UNPIN_PATHS: _paths_correction,
+    IGNORE_PATHS: _paths_correction,
     SHARE_VOLUMES: _bool_correction,
     DUMP_COMMAND: _command_correction,
     LOAD_COMMAND: _command_correction,

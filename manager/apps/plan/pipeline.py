@@ -32,6 +32,7 @@ from manager.apps.intents.update import check_update
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
+from manager.apps.plan.container_data import with_container_data
 from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.survey import survey_databases
@@ -140,6 +141,7 @@ class Pipeline:
             plan = await with_canaries(view, target, plan, operations, ask, now)
         history = rendered.state.history
         plan = await with_data_work(view, history, target, plan, operations.checks, ask)
+        plan = await with_container_data(view, plan, ask)
         return Planned(before, target, plan)
 
     async def _withheld(self, view: Tables, intent: Intent) -> Withheld:

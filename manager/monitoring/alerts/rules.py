@@ -25,6 +25,7 @@ from shoal.model.api.problems import (
     OF_INGRESS_PATH,
     OF_UPDATE,
     ON_ONE_NODE,
+    OUTSIDE_VOLUMES,
     PARTLY_UPDATED,
     Problem,
     ProblemKind,
@@ -46,7 +47,7 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
-_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE, OF_CRON_RUN)
+_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE, OF_CRON_RUN, OUTSIDE_VOLUMES)
 _UNREACHABLE = "unreachable/"
 _FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/", OF_INGRESS_PATH)
 """With a node's ID, the start of the IDs of problems that only its report shows."""
@@ -62,12 +63,14 @@ def unknown_causes(view: View, problems: Sequence[Problem]) -> tuple[str, ...]:
     """Return the start of the IDs of problems that may be absent for lack of a report."""
     silent = {name for p in problems if p.id == NO_REPORT for name in p.hosts}
     cut_off = {name for p in problems if p.id.startswith(_UNREACHABLE) for name in p.hosts}
-    return tuple(
+    unheard = [n for n in view.nodes() if is_lost(n) or n.name in silent or n.name in cut_off]
+    of_nodes = (
         prefix + node.id
-        for node in view.nodes()
-        if is_lost(node) or node.name in silent or node.name in cut_off
+        for node in unheard
         for prefix in (*_FROM_REPORTS, *([_UNREACHABLE] if node.name in silent else []))
     )
+    services = {task.service_spec.name for n in unheard for task in view.tasks_of_node(n.id)}
+    return (*of_nodes, *(OUTSIDE_VOLUMES + name for name in sorted(services)))
 
 
 class Tracker:

@@ -16,6 +16,7 @@ from manager.monitoring.problems import (
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
+from manager.monitoring.problems.container_data import data_outside_volumes
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.cron_runs import blocked_cron_jobs
 from manager.monitoring.problems.crowded_services import crowded_services
@@ -94,6 +95,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *(p for p in replication_problems(view) if not shutdowns.is_expected(view, p)),
         *reboot_problems(view, facts.now),
         *volumes.left_behind(view, facts),
+        *data_outside_volumes(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *killed_processes(view, facts, troubled),
         *partial_updates(view, facts, troubled),

@@ -8,6 +8,7 @@ from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
 from shoal.cli.apps.targets import find_target, qualified_name, target_name
 from shoal.cli.client.api import Client
+from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.app_lifecycle import LifecycleRequest
 from shoal.model.api.route import Route
@@ -15,7 +16,7 @@ from shoal.model.api.shoal_routes import APP_RESTART, APP_START, APP_STOP
 from shoal.model.errors import InvalidArgument
 
 _COMMANDS = (
-    ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and data"),
+    ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and volumes"),
     ("start", APP_START, "Starting", "start what was stopped, in the order of depends_on"),
     ("restart", APP_RESTART, "Restarting", "replace the tasks, as a rolling update does"),
 )
@@ -25,6 +26,8 @@ def add_commands(commands: Subcommands) -> None:
     for name, route, title, meaning in _COMMANDS:
         parser = add_command(commands, name, meaning)
         add_targets_argument(parser)
+        if route is not APP_START:
+            add_yes_argument(parser)
         add_progress_arguments(parser)
         set_action(parser, partial(_main, route, title))
 
@@ -42,7 +45,7 @@ def add_targets_argument(parser: argparse.ArgumentParser) -> None:
 
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
     app, services = await selected_services(client, arguments)
-    rollout = RolloutClient(client, app)
+    rollout = RolloutClient(client, app, yes=route is APP_START or arguments.yes)
     request = LifecycleRequest(services=services, timeout=arguments.timeout)
     return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)
 

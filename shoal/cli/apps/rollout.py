@@ -31,6 +31,7 @@ from shoal.model.api.shoal_routes import (
     APP_DEPLOY,
     APP_RESTART,
     APP_ROLLBACK,
+    APP_STOP,
 )
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import is_warning
@@ -187,7 +188,8 @@ class RolloutClient:
                 if event.progress is not None:
                     self._note_progress(event.progress)
                     display.update(event.progress)
-                if is_warning(event.notice):
+                # A stop or restart warns of what it is about to do, so that comes first.
+                if is_warning(event.notice) and route not in (APP_STOP, APP_RESTART):
                     self.warnings.append(event.notice)
                 elif event.notice:
                     display.note(event.notice)

@@ -19,10 +19,14 @@ from shoal.model.formats.json_names import FullJSON
 
 
 class LifecycleRequest(FullJSON, frozen=True, kw_only=True):
-    """Selects `services` of an app, or all if empty. `timeout` is as in `DeployRequest`."""
+    """Selects `services` of an app, or all if empty.
+
+    `timeout` and `confirmed` are as in `DeployRequest`.
+    """
 
     services: tuple[str, ...] = ()
     timeout: int = 0
+    confirmed: tuple[str, ...] | None = None
 
 
 class ScaleRequest(FullJSON, frozen=True, kw_only=True):

@@ -1,13 +1,20 @@
-"""A host's resource usage. `GET /shoal/usage` returns one line, or a stream with `follow`."""
+"""A host's resource usage. `GET /shoal/usage` returns one line, or a stream with `follow`.
+
+With `search=1`, the node first searches its containers for data again, unless it has just done
+so. It searches those of each `service=ID` in any case, and takes more time for that.
+"""
 
 from datetime import datetime
 
 from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.ingress_checks import IngressReport
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.volumes.container_data import ContainerData
 
 USAGE_SECONDS = 2.0
 """Seconds between two samples of the usage stream."""
+SEARCH_SECONDS = 2.0
+"""How long a node searches the containers of the named services before it answers."""
 OOM_KILL_SECONDS = 300
 """How long a process that was killed for lack of memory is reported."""
 
@@ -76,6 +83,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     failing_log_servers: tuple[FailingLogServer, ...] = ()
     problems: tuple[HostProblem, ...] = ()
     oom_kills: tuple[TaskOomKills, ...] = ()
+    container_data: tuple[ContainerData, ...] = ()
     ingress: IngressReport = IngressReport()
 
 

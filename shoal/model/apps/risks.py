@@ -31,6 +31,7 @@ class RiskKind(StrEnum):
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"
+    OUTSIDE_VOLUMES = "outside-volumes"
     UNTRACKED_FILES = "untracked-files"
     DOMAIN_LOST = "domain-lost"
     LIVE_BEFORE_PROMOTION = "live-before-promotion"

@@ -1,0 +1,129 @@
+"""Asks nodes which data outside volumes a command would lose, before it ends containers."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from urllib.parse import urlencode
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.capabilities import has_capability
+from manager.lifecycle import container_data as rule
+from manager.view import View, is_lost
+from shoal.common.aio.concurrent import run_all
+from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
+from shoal.model.api.shoal_routes import HOST_USAGE
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import app_of
+from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.capabilities import Capability
+from shoal.model.ids import NodeID, ServiceID
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.volumes.container_data import FoundData
+
+_SECONDS = SEARCH_SECONDS + 1
+
+
+async def restart_risks(
+    view: View, named: Iterable[Service], ask: AskAgent
+) -> tuple[RiskyChange, ...]:
+    """Return the risks of stopping or restarting services, and so their sidecars."""
+    ending = (one for owner in named for one in (owner, *view.sidecars_of(owner.spec.name)))
+    services = list({service.id: service for service in ending}.values())
+    found = await _data_at_risk(view, services, ask)
+    return tuple(
+        _risk(service.spec, _replacement(service.spec, found[service.id]))
+        for service in services
+        if service.id in found
+    )
+
+
+async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> DeployPlan:
+    """Add a warning for each service whose containers the plan replaces with data in them.
+
+    A replaced container stays for a while, so that holds up no deploy, such as one from git.
+    Deleting a container is a risky change.
+    """
+    steps: dict[str, tuple[ServiceStep, Service]] = {
+        step.before.id: (step, step.before)
+        for step in plan.services
+        if step.before is not None and (_deletes_containers(step) or step.replaces_tasks)
+    }
+    # The new labels count, so that the deploy that turns the warning off prints none.
+    services = [
+        replace(before, spec=replace(before.spec, labels=step.spec.labels))
+        for step, before in steps.values()
+    ]
+    warnings, risks = list(plan.warnings), list(plan.risks)
+    for service_id, found in (await _data_at_risk(view, services, ask)).items():
+        step, _ = steps[service_id]
+        if _deletes_containers(step):
+            text = (
+                f"a container that this change removes has {rule.described(found)} outside"
+                " its volumes, and those files are deleted with it"
+            )
+            risks.append(_risk(step.spec, text))
+        else:
+            warnings.append(_risk(step.spec, _replacement(step.spec, found)).message)
+    return replace(plan, warnings=tuple(warnings), risks=tuple(risks))
+
+
+def _deletes_containers(step: ServiceStep) -> bool:
+    if step.action in (Action.REMOVE, Action.RECREATE):
+        return True
+    return step.before is not None and most_replicas(step.spec) < most_replicas(
+        step.before.spec
+    )
+
+
+def _risk(spec: ServiceSpec, text: str) -> RiskyChange:
+    return service_risk(RiskKind.OUTSIDE_VOLUMES, spec, text)
+
+
+def _replacement(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+    return (
+        f"its container has {rule.described(found)} outside its volumes, and a new container"
+        f" starts without those files. `shoal status {app_of(spec.labels)}` shows how to copy"
+        " them into a volume"
+    )
+
+
+async def _data_at_risk(
+    view: View, services: Iterable[Service], ask: AskAgent
+) -> dict[str, list[FoundData]]:
+    """Return the data in running containers by service ID, as far as nodes respond."""
+    specs: dict[str, ServiceSpec] = {
+        service.id: service.spec for service in services if rule.is_checked(view, service.spec)
+    }
+    of_nodes: dict[NodeID, set[str]] = {}
+    for service_id in specs:
+        for node in _nodes_to_ask(view, ServiceID(service_id)):
+            of_nodes.setdefault(node, set()).add(service_id)
+    queries = NodeQueries(ask, _SECONDS)
+    usages = await run_all(
+        queries.read_or_none(node, _target(asked), HostUsage)
+        for node, asked in of_nodes.items()
+    )
+    found: dict[str, list[FoundData]] = {}
+    for data in (data for usage in usages if usage for data in usage.container_data):
+        if data.service in specs and data.ended_at is None:
+            found.setdefault(data.service, []).extend(
+                rule.at_risk(specs[data.service], data).found
+            )
+    return {key: sorted(own, key=lambda data: data.path) for key, own in found.items() if own}
+
+
+def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
+    for task in view.tasks_of_service(service):
+        node = view.node(task.node_id) if task.node_id else None
+        if node is None or task.ended or task.status.state < TaskState.STARTING:
+            continue
+        if not is_lost(node) and has_capability(view, node, Capability.APP_LIFECYCLE):
+            yield node.id
+
+
+def _target(services: Iterable[str]) -> str:
+    return f"{HOST_USAGE.path()}?{urlencode([('service', one) for one in sorted(services)])}"

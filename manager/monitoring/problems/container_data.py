@@ -1,0 +1,131 @@
+"""Services that have a database or uploads outside their volumes."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from shlex import quote
+
+from manager.lifecycle import container_data as rule
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.wording import listed, sentences
+from manager.view import View, is_lost
+from shoal.model.api.problems import OUTSIDE_VOLUMES, Action, Problem, ProblemKind, Severity
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.formats.wording import utc_text
+from shoal.model.ids import ServiceID
+from shoal.model.shoal_labels import IGNORE_PATHS, ignored_paths
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.container_data import UPLOADS, ContainerData
+
+
+def data_outside_volumes(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield one warning for each such service, also if the container has been replaced."""
+    reported = defaultdict[str, list[tuple[str, ContainerData]]](list)
+    for node in view.nodes():
+        usage = facts.usages.get(node.id)
+        for data in usage.container_data if usage and not is_lost(node) else ():
+            reported[data.service].append((node.name, data))
+    for service_id, reports in reported.items():
+        service = view.service(ServiceID(service_id))
+        if service is None or not rule.is_checked(view, service.spec):
+            continue
+        judged = ((host, rule.at_risk(service.spec, data)) for host, data in reports)
+        if kept := [(host, data) for host, data in judged if data.found]:
+            hosts = sorted({host for host, _ in kept})
+            yield _problem(service.spec, [data for _, data in kept], hosts, facts.now)
+
+
+def _problem(
+    spec: ServiceSpec, reports: Sequence[ContainerData], hosts: Sequence[str], now: datetime
+) -> Problem:
+    # The container that has run longest probably has the data, and not its successors.
+    longest = sorted(reports, key=lambda data: data.run_time(now), reverse=True)
+    running = next((data for data in longest if not data.ended_at), None)
+    lost = next((data for data in longest if data.ended_at), None)
+    ended = next((data for data in longest if data.ended_at and data.container), None)
+    paths = sorted({one.path for data in reports for one in data.found})
+    return Problem(
+        id=OUTSIDE_VOLUMES + spec.name,
+        kind=ProblemKind.VOLUME_LEFT,
+        severity=Severity.WARNING,
+        title=f"{spec.name} has {'left' if lost else 'written'} data outside its volumes:"
+        f" {listed(paths)}",
+        reason=sentences(
+            _risk(running) if running else "",
+            *(_loss(data) for data in dict.fromkeys((lost, ended)) if data),
+            _note_on_replicas(spec, reports),
+        ),
+        services=(spec.name,),
+        hosts=tuple(hosts),
+        actions=(*(_steps(spec, running, ended) or [_mount(reports[0])]), _ignore(spec, paths)),
+    )
+
+
+def _risk(data: ContainerData) -> str:
+    anonymous = any(one.anonymous_volume for one in data.found)
+    return (
+        f"A crash, restart, update or reboot replaces its container, and the new one starts"
+        f" without {rule.described(data.found)}"
+        + (". Only a single replica keeps an anonymous volume" if anonymous else "")
+    )
+
+
+def _loss(data: ContainerData) -> str:
+    when = utc_text(data.ended_at or data.started_at)
+    lost = f"A container that ended at {when} had {rule.described(data.found)}"
+    if not data.container:
+        return f"{lost}. That container has been removed, so the data is lost"
+    return (
+        f"{lost}, which new containers do not get. You can copy the files until later tasks"
+        " push that container out of the task history"
+    )
+
+
+def _note_on_replicas(spec: ServiceSpec, reports: Sequence[ContainerData]) -> str:
+    is_single = mode_of(spec) is Mode.REPLICATED and most_replicas(spec) <= 1
+    if is_single or all(one.kind == UPLOADS for data in reports for one in data.found):
+        return ""
+    return (
+        "Each replica has its own files, and sharing a volume can corrupt a database: run 1"
+        " replica, or use a database server"
+    )
+
+
+def _steps(
+    spec: ServiceSpec, running: ContainerData | None, ended: ContainerData | None
+) -> list[Action]:
+    """The service stops first, so that the copy is consistent and misses no write."""
+    steps, source = list[tuple[str, str]](), running or ended
+    if running:
+        target = quote(f"{app_of(spec.labels)}/{short_name(spec)}")
+        steps.append(("Stop the service; its container stays", f"shoal app stop -y {target}"))
+    if source:
+        label = "Copy the files into the project's directory"
+        steps.append((label, rule.copy_command(spec, source)))
+        advice = rule.volume_advice(spec, source.found)
+        steps.append((f"In the Compose file, {advice}. Then deploy", "shoal deploy"))
+    actions = [
+        Action(label=f"{number}. {label}", command=command)
+        for number, (label, command) in enumerate(steps, 1)
+    ]
+    if running and ended:
+        label = "To go on with the ended container's files instead, use this in step 2"
+        actions.append(Action(label=label, command=rule.copy_command(spec, ended)))
+    return actions
+
+
+def _mount(data: ContainerData) -> Action:
+    paths = listed(one.path for one in data.found)
+    return Action(label=f"To keep new data, add a volume for {paths}", command="shoal deploy")
+
+
+def _ignore(spec: ServiceSpec, paths: Sequence[str]) -> Action:
+    """A comma would split a path in the label, so such a path needs all to be ignored."""
+    ignored = ",".join((*ignored_paths(spec.labels), *paths))
+    value = "/" if any("," in path for path in paths) else ignored
+    return Action(
+        label=f"If the files may be lost, add {IGNORE_PATHS}={value} to deploy.labels",
+        command="shoal deploy",
+    )

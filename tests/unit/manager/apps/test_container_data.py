@@ -1,0 +1,73 @@
+"""Commands that end containers first ask the nodes for data outside volumes."""
+
+import asyncio
+from urllib.parse import parse_qs
+
+from manager.apps.commands.deployer import Deployer
+from manager.apps.plan.container_data import restart_risks
+from manager.store.codec import encode
+from shoal.model.api.apps import DeployRequest
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.volumes.container_data import ContainerData, FoundData
+from tests.builders import at
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
+
+DB = FoundData(kind="SQLite", path="/app/db.sqlite", directory="/app")
+NAMED = "service web: its container has the SQLite database /app/db.sqlite outside"
+
+
+class Nodes:
+    """Each container has a database."""
+
+    def __init__(self, shop: AppCluster) -> None:
+        self.shop, self.questions = shop, 0
+        self.deployer = Deployer(shop.manager.operations, shop.manager.clock, self.answer)
+
+    async def answer(self, node, path, headers):
+        route, _, query = path.partition("?")
+        if route != "/shoal/usage":
+            return await self.shop.answer(node, path, headers)
+        self.questions += 1
+        services = parse_qs(query)["service"]
+        data = (ContainerData(service=one, started_at=at(0), found=(DB,)) for one in services)
+        return 200, encode(HostUsage(container_data=tuple(data)))
+
+    async def plan(self, document, **options):
+        request = DeployRequest(document=document, **options)
+        return await self.deployer.dry_run(await self.deployer.project(APP, request))
+
+
+@simulated
+async def test_deploy_warns_only_of_containers_that_it_replaces(shop: AppCluster) -> None:
+    nodes = Nodes(shop)
+    await shop.deploy(project(web="old", other="old"))
+    unchanged = await nodes.plan(project(web="old", other="old"))
+    assert (unchanged.warnings, nodes.questions) == ((), 0)
+    plan = await nodes.plan(project(web="new", other="old"))
+    assert [warning.startswith(NAMED) for warning in plan.warnings] == [True]
+    assert not plan.risks
+    ignoring = {"image": "new", "deploy": {"labels": {"shoal.volumes.ignore": "/app"}}}
+    assert not (await nodes.plan(project(web=ignoring, other="old"))).warnings
+
+
+@simulated
+async def test_deleting_a_container_with_data_is_a_risky_change(shop: AppCluster) -> None:
+    await shop.deploy(project(web={"image": "old", "deploy": {"replicas": 2}}))
+    (risk,) = (
+        await Nodes(shop).plan(project(web={"image": "old", "deploy": {"replicas": 1}}))
+    ).risks
+    assert "/app/db.sqlite outside its volumes, and those files are deleted" in risk.message
+
+
+@simulated
+async def test_restart_goes_on_without_a_node_that_hangs_or_fails(shop: AppCluster) -> None:
+    await shop.deploy(project(web="old"))
+    services = [shop.service("web")]
+    (risk,) = await restart_risks(shop.memory, services, Nodes(shop).answer)
+    assert risk.message.startswith(NAMED)
+
+    async def hang(*_):
+        await asyncio.Event().wait()
+
+    assert await restart_risks(shop.memory, services, hang) == ()
+    assert await restart_risks(shop.memory, services, shop.answer) == ()

@@ -1,0 +1,129 @@
+"""The warning about a database or uploads outside a service's volumes."""
+
+import shlex
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.compose.conversion import convert
+from manager.monitoring.alerts.rules import unknown_causes
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.problems import is_alerted
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.states import NodeState
+from shoal.model.volumes.container_data import ContainerData, FoundData
+from tests.builders import at, make_node, make_service, make_task, tables
+
+DB = FoundData(kind="SQLite", path="/app/data/db.sqlite", directory="/app/data")
+AMONG_CODE = FoundData(kind="SQLite", path="/app/a.db", directory="/app", has_image_files=True)
+DEPLOYED = AppOrigin(id=AppOrigin.id_for("shop"), origin=ProjectOrigin(directory="/shop"))
+ID = "outside-volumes/shop_web"
+
+
+def web(**keys):
+    document = {"services": {"web": {"image": "web", **keys}}, "volumes": {"data": {}}}
+    return make_service("s1", convert("shop", document, {}, {}).services["web"].spec)
+
+
+def volume(target):
+    return {"volumes": [{"type": "volume", "source": "data", "target": target}]}
+
+
+def running(*found, container="running", start=900):
+    return ContainerData(service="s1", container=container, started_at=at(start), found=found)
+
+
+def ended(*found, container="ended", start=0):
+    return replace(running(*found, container=container, start=start), ended_at=at(900))
+
+
+def warning(service, *reports, origin=(DEPLOYED,)):
+    facts = Facts(now=at(1000), usages={"n1": HostUsage(container_data=reports)})
+    problems = diagnose(tables(make_node(), service, *origin), (), facts)
+    return next((problem for problem in problems if problem.id == ID), None)
+
+
+def test_warning_names_the_path_and_the_steps_in_their_order() -> None:
+    problem = warning(web(), running(replace(DB, owner="33:33")))
+    assert (problem.severity, is_alerted(problem)) == ("warning", True)
+    assert problem.title.endswith("outside its volumes: /app/data/db.sqlite")
+    stop, copy, deploy, ignore = problem.actions
+    assert stop.command == "shoal app stop -y shop/web"
+    assert copy.command == (
+        "mkdir web-data && docker cp running:/app/data/. web-data"
+        " && sudo chown -R 33:33 web-data"
+    )
+    assert "add ./web-data:/app/data to the volumes of web" in deploy.label
+    assert "shoal.volumes.ignore=/app/data/db.sqlite" in ignore.label
+
+
+def test_advice_does_not_hide_the_program_under_a_volume() -> None:
+    _, copy, deploy, _ = warning(web(), running(AMONG_CODE)).actions
+    assert "running:/app/a.db web-data" in copy.command
+    assert "running:/app/a.db-wal web-data" in copy.command
+    assert "./web-data:/web-data" in deploy.label
+    assert "use /web-data/a.db" in deploy.label
+
+
+def test_path_stays_one_word_of_the_command() -> None:
+    directory = "/a b/$(id);'"
+    odd = replace(DB, path=f"{directory}/db.sqlite", directory=directory)
+    words = shlex.split(warning(web(), running(odd)).actions[1].command)
+    assert words == [
+        "mkdir",
+        "web-id",
+        "&&",
+        "docker",
+        "cp",
+        f"running:{directory}/.",
+        "web-id",
+    ]
+
+
+def test_warning_outlasts_the_container_and_names_the_one_that_ran_longest() -> None:
+    short = ended(DB, container="short", start=890)
+    problem = warning(web(), short, ended(DB))
+    assert "docker cp ended:" in problem.actions[0].command
+    both = warning(web(), running(DB), short, ended(DB))
+    assert any("docker cp ended:" in action.command for action in both.actions)
+    removed = warning(web(), ended(DB, container=""))
+    assert "the data is lost" in removed.reason
+    assert not any("docker cp" in action.command for action in removed.actions)
+
+
+def test_new_volume_ends_the_warning_once_the_old_container_has_ended() -> None:
+    assert warning(web(**volume("/app/data")), running(DB))
+    assert not warning(web(**volume("/app/data")), ended(DB))
+    assert warning(web(**volume("/app/dat")), ended(DB))
+    assert not warning(web(**volume("/data")), ended(AMONG_CODE))
+    assert warning(web(**volume("/data")), replace(ended(AMONG_CODE), mounts=("/data",)))
+
+
+@pytest.mark.parametrize(
+    ("paths", "is_shown"),
+    [("/", False), ("/x, /app/data/", False), (DB.path, False), ("/app/dat", True)],
+)
+def test_label_turns_the_warning_off(paths: str, *, is_shown: bool) -> None:
+    service = web(deploy={"labels": {"shoal.volumes.ignore": paths}})
+    assert bool(warning(service, running(DB), ended(DB))) is is_shown
+
+
+def test_jobs_and_services_of_docker_stack_deploy_get_no_warning() -> None:
+    assert not warning(web(deploy={"mode": "replicated-job"}), ended(DB))
+    assert not warning(web(), running(DB), origin=())
+
+
+def test_anonymous_volume_counts_only_if_new_tasks_lose_it_unasked() -> None:
+    report = running(replace(DB, anonymous_volume="/app/data"))
+    assert not warning(web(), report)
+    assert "run 1 replica" in warning(web(deploy={"replicas": 2}), report).reason
+    unpinned = {"replicas": 2, "labels": {"shoal.volumes.pin": "false"}}
+    assert not warning(web(deploy=unpinned), report)
+
+
+def test_alert_is_not_resolved_because_the_node_is_down() -> None:
+    objects = (service := web()), make_task("t1", service)
+    assert ID in unknown_causes(tables(make_node(state=NodeState.DOWN), *objects), ())
+    assert ID not in unknown_causes(tables(make_node(), *objects), ())
