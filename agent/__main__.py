@@ -14,6 +14,7 @@ from functools import partial
 import msgspec
 import structlog
 
+from agent.cluster.restart_calls import announce_restart
 from agent.config import AgentConfig
 from agent.host_loops import MEMBERSHIP, start_loops
 from agent.network import default_bridge
@@ -83,7 +84,7 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
     loop.add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, stop_all)
     async with AsyncExitStack() as stack:
         stack.enter_context(watching_stalls())
-        shut_down_machine = await _serve(config, control_fd, stack)
+        shut_down_machine, announce = await _serve(config, control_fd, stack)
         _log.info("agent is ready", socket=str(config.socket))
         await stopping.wait()
         shutting_down = machine_shutdown.is_set()
@@ -91,16 +92,18 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
         if shutting_down:
             await shut_down_machine()
         else:
+            await announce()
             exit_after(END_SECONDS)
         cancel_waits()
 
 
 async def _serve(
     config: AgentConfig, control_fd: int, stack: AsyncExitStack
-) -> Callable[[], Awaitable[None]]:
+) -> tuple[Callable[[], Awaitable[None]], Callable[[], Awaitable[None]]]:
     """Start the agent; `stack` stops it.
 
-    Returns the function that stops all containers, for a shutdown of the machine.
+    Returns two functions: one stops all containers, for a shutdown of the machine, and the
+    other announces a stop that leaves them running.
     """
     supervisor = SupervisorClient(control_fd) if control_fd >= 0 else None
     parts = await build_agent(config, supervisor, stack)
@@ -111,7 +114,8 @@ async def _serve(
     stack.callback(parts.gateway.stop_waiting)
     nodes, engine = parts.nodes, parts.engine
     stop = partial(stop_containers, engine, nodes.replication, supervisor, running[MEMBERSHIP])
-    return partial(shut_down, nodes, parts.membership, engine, supervisor, stop)
+    shut_down_machine = partial(shut_down, nodes, parts.membership, engine, supervisor, stop)
+    return shut_down_machine, partial(announce_restart, parts.membership)
 
 
 def _run_standalone() -> None:

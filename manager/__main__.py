@@ -47,6 +47,7 @@ from manager.store.lease import RENEW_SECONDS
 from manager.store.memory import Memory
 from manager.wiring import Host
 from shoal.common import log
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.stalls import watching_stalls
@@ -101,6 +102,15 @@ async def _run_until_sigterm(
     except asyncio.CancelledError:
         return
     manager = Manager(config, host)
+    stopping = asyncio.Event()
+    loop.add_signal_handler(signal.SIGTERM, stopping.set)
+
+    async def stop_when_told() -> None:
+        await stopping.wait()
+        try:
+            await manager.announce_stop()
+        finally:
+            main_task.cancel()
 
     def end_startup() -> None:
         """End the startup memory phase once the store has been loaded.
@@ -115,7 +125,8 @@ async def _run_until_sigterm(
     loop.call_later(STARTUP_SECONDS, end_startup)
     try:
         with watching_stalls(RENEW_SECONDS):  # it wakes then anyway, for its leases
-            await manager.run()
+            async with alongside(stop_when_told()):
+                await manager.run()
     except asyncio.CancelledError:
         _log.info("manager stopped")
     finally:
@@ -139,6 +150,12 @@ class Manager:
     def is_loading(self) -> bool:
         """Whether the first load of the store is still in progress."""
         return self._manager is not None and not self._manager.parts.memory.revision
+
+    async def announce_stop(self) -> None:
+        """Tell the cluster that this node's daemons restart, if this manager serves."""
+        if self._manager is not None and self._ready.is_set():
+            parts = self._manager.parts
+            await parts.restarts.before_stop(parts.node)
 
     async def run(self) -> None:
         """Serve until cancelled."""

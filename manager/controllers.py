@@ -24,11 +24,13 @@ from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.dns.events import affects_dns_records, has_dns_records
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
 from manager.membership import leader_failover, manager_addresses, own_clock
+from manager.membership.answering_hosts import AnsweringHosts, may_start_watch
 from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
 from manager.membership.node_copies import NodeCopies
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace, needs_probe
+from manager.membership.restart_records import RestartRecords, affects_restarts
 from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.membership.upgrade.store_format import follow_format
@@ -58,6 +60,7 @@ from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.releases import ClusterFormat
+from shoal.model.restarts import NodeRestart
 from shoal.model.rollouts import AppRollout
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.take_over import PendingTakeOver
@@ -159,6 +162,22 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Node,),
         only_if=needs_probe,
         retry=_every(0.1),  # other nodes' grace periods are running out
+    ),
+    Controller(
+        "restart records",
+        Scope.LEADER,
+        lambda m, c: RestartRecords(m.memory, c.commit, m.clock).reconcile,
+        woken_by=(Node, NodeRestart),
+        only_if=affects_restarts,
+        retry=_every(0.5),
+    ),
+    Controller(
+        "answering hosts",
+        Scope.LEADER,
+        lambda m, c: AnsweringHosts(m.memory, c.commit, m.clock, m.env.is_host_up).reconcile,
+        woken_by=(Node, NodeRestart),
+        only_if=may_start_watch,
+        retry=_every(0.5),
     ),
     Controller("node copies", Scope.LEADER, _node_copies, woken_by=(NodeHolder,)),
     Controller(

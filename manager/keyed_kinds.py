@@ -88,6 +88,7 @@ from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
+from shoal.model.restarts import NodeRestart
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
@@ -219,6 +220,7 @@ KINDS = (
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMachine, Owner.NODE, Lifetime.OWNER),
     Kind(NodeShutdown, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeRestart, Owner.NODE, Lifetime.OWNER),
     Kind(NodeAddresses, Owner.NODE, Lifetime.OWNER),
     Kind(ConstraintWaivers, Owner.NODE, Lifetime.OWNER),
     Kind(OutdatedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<volume>

@@ -25,6 +25,7 @@ from manager.control.attachments import Attachments
 from manager.control.credentials import RegistryLogins
 from manager.control.image_logins import source_login
 from manager.control.operations import Operations, OperationTools, RandomSources
+from manager.control.restart_announcements import RestartAnnouncements
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
 from manager.control.waking import Waker
@@ -197,16 +198,9 @@ class ManagerParts:
         self.statuses = StatusWriter(kv, memory, sealer)
         networks = NetworkAssignments()
         self.draining = blueprint.draining(kv, memory, self.sessions, lease, networks, node)
-        ingress = IngressDelivery(memory, sealer)
-        sender = blueprint.sender(
-            memory, self.sessions, self.decrypted_secrets, self.draining, networks, ingress
-        )
         unaudited = StoreWriter(kv, memory, barrier, ids)
-        attachments = Attachments(unaudited, memory, clock)
-        waker = Waker(unaudited, memory, clock)
-        self.dispatcher = Dispatcher(
-            memory, self.sessions, self.statuses, sender, self.draining, attachments, waker
-        )
+        self.restarts = RestartAnnouncements(unaudited, memory, clock)
+        self.dispatcher = self._build_dispatcher(networks, unaudited)
         self.loop_statistics = LoopStatistics()
         self.git_sources: Sources | None = None
         """The controller of this manager's last term, for the handlers."""
@@ -216,6 +210,20 @@ class ManagerParts:
             kv, me, self._lead, env.is_listening, rng, self.steadiness
         )
         memory.measure_stalls = self._stalled_since
+
+    def _build_dispatcher(
+        self, networks: NetworkAssignments, writer: StoreWriter
+    ) -> Dispatcher:
+        memory, sessions, draining = self.memory, self.sessions, self.draining
+        ingress = IngressDelivery(memory, self.sealer)
+        sender = self._blueprint.sender(
+            memory, sessions, self.decrypted_secrets, draining, networks, ingress
+        )
+        attachments = Attachments(writer, memory, self.clock)
+        waker = Waker(writer, memory, self.clock)
+        return Dispatcher(
+            memory, sessions, self.statuses, sender, draining, attachments, waker, self.restarts
+        )
 
     def build_git_sources(self, context: Context) -> Reconcile:
         from manager.git.controller import Sources

@@ -59,6 +59,11 @@ class DispatcherStub:
                 request_serializer=proto_dot_dispatcher__pb2.WakeRequest.SerializeToString,
                 response_deserializer=proto_dot_dispatcher__pb2.WakeReply.FromString,
                 _registered_method=True)
+        self.AnnounceRestart = channel.unary_unary(
+                '/shoal.Dispatcher/AnnounceRestart',
+                request_serializer=proto_dot_dispatcher__pb2.AnnounceRestartRequest.SerializeToString,
+                response_deserializer=proto_dot_dispatcher__pb2.AnnounceRestartReply.FromString,
+                _registered_method=True)
 
 
 class DispatcherServicer:
@@ -103,6 +108,14 @@ class DispatcherServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AnnounceRestart(self, request, context):
+        """The calling node's daemons stop, and its containers keep running. Answered once that is
+        stored. Idempotent. Since version 0.6.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DispatcherServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -130,6 +143,11 @@ def add_DispatcherServicer_to_server(servicer, server):
                     servicer.Wake,
                     request_deserializer=proto_dot_dispatcher__pb2.WakeRequest.FromString,
                     response_serializer=proto_dot_dispatcher__pb2.WakeReply.SerializeToString,
+            ),
+            'AnnounceRestart': grpc.unary_unary_rpc_method_handler(
+                    servicer.AnnounceRestart,
+                    request_deserializer=proto_dot_dispatcher__pb2.AnnounceRestartRequest.FromString,
+                    response_serializer=proto_dot_dispatcher__pb2.AnnounceRestartReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -267,6 +285,33 @@ class Dispatcher:
             '/shoal.Dispatcher/Wake',
             proto_dot_dispatcher__pb2.WakeRequest.SerializeToString,
             proto_dot_dispatcher__pb2.WakeReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AnnounceRestart(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Dispatcher/AnnounceRestart',
+            proto_dot_dispatcher__pb2.AnnounceRestartRequest.SerializeToString,
+            proto_dot_dispatcher__pb2.AnnounceRestartReply.FromString,
             options,
             channel_credentials,
             insecure,

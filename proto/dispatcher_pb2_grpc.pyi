@@ -49,6 +49,10 @@ class DispatcherStub:
     """Traefik on the calling node holds a request for a service that scales to zero. Answered once
     the service is not asleep; its task starts later. Idempotent. Since version 0.3.
     """
+    AnnounceRestart: _grpc.UnaryUnaryMultiCallable[_dispatcher_pb2.AnnounceRestartRequest, _dispatcher_pb2.AnnounceRestartReply]
+    """The calling node's daemons stop, and its containers keep running. Answered once that is
+    stored. Idempotent. Since version 0.6.
+    """
 
 @_typing.type_check_only
 class DispatcherAsyncStub(DispatcherStub):
@@ -70,6 +74,10 @@ class DispatcherAsyncStub(DispatcherStub):
     Wake: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.WakeRequest, _dispatcher_pb2.WakeReply]  # type: ignore[assignment]
     """Traefik on the calling node holds a request for a service that scales to zero. Answered once
     the service is not asleep; its task starts later. Idempotent. Since version 0.3.
+    """
+    AnnounceRestart: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.AnnounceRestartRequest, _dispatcher_pb2.AnnounceRestartReply]  # type: ignore[assignment]
+    """The calling node's daemons stop, and its containers keep running. Answered once that is
+    stored. Idempotent. Since version 0.6.
     """
 
 class DispatcherServicer(metaclass=_abc_1.ABCMeta):
@@ -119,6 +127,16 @@ class DispatcherServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_dispatcher_pb2.WakeReply, _abc.Awaitable[_dispatcher_pb2.WakeReply]]:
         """Traefik on the calling node holds a request for a service that scales to zero. Answered once
         the service is not asleep; its task starts later. Idempotent. Since version 0.3.
+        """
+
+    @_abc_1.abstractmethod
+    def AnnounceRestart(
+        self,
+        request: _dispatcher_pb2.AnnounceRestartRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_dispatcher_pb2.AnnounceRestartReply, _abc.Awaitable[_dispatcher_pb2.AnnounceRestartReply]]:
+        """The calling node's daemons stop, and its containers keep running. Answered once that is
+        stored. Idempotent. Since version 0.6.
         """
 
 def add_DispatcherServicer_to_server(servicer: DispatcherServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

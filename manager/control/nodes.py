@@ -11,6 +11,7 @@ import msgspec
 
 from manager.control.lookup import find_node
 from manager.control.store_writer import StoreWriter
+from manager.lifecycle.restarting_nodes import is_overdue
 from manager.store.memory import Memory
 from manager.view import View, is_returning
 from shoal.common.aio.waiting import wait_for_condition
@@ -77,7 +78,7 @@ class Nodes:
 
         def decide() -> tuple[Group, None]:
             node = find_node(self._memory, name_or_id)
-            _check_removal(node, force=force)
+            _check_removal(node, force=force or is_overdue(self._memory, node))
             tasks = self._memory.tasks_of_node(node.id)
             orphans: list[Change] = [
                 Update(self._orphaned(task)) if task.attached is None else Delete(task)

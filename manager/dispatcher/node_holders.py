@@ -11,6 +11,7 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
+from manager.lifecycle.restarting_nodes import is_overdue
 from manager.view import View, has_mesh, incarnation_of
 from shoal.model.ids import NodeID
 from shoal.model.node_identity import Claim, Machine, NodeHolder
@@ -124,7 +125,7 @@ def _is_at_former(record: NodeHolder, machine: Machine) -> bool:
 def _is_holder_gone(view: View, node: Node, claim: Claim, now: datetime) -> bool:
     if node.is_connected:
         return False
-    if node.state is NodeState.DOWN:
+    if node.state is NodeState.DOWN or is_overdue(view, node):
         return True
     silent_for = now - max(claim.since, node.lost_since or claim.since)
     if has_mesh(view):  # a probe of the mesh address cannot tell who answers

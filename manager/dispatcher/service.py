@@ -15,6 +15,7 @@ import structlog
 from typing_extensions import override
 
 from manager.control.attachments import AttachmentRequest, Attachments
+from manager.control.restart_announcements import RestartAnnouncements
 from manager.control.wait_until import wait_until
 from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
@@ -52,6 +53,7 @@ ACCESS: Mapping[str, frozenset[Role]] = {
     "/shoal.Dispatcher/DetachNetwork": EVERY_ROLE,
     "/shoal.Dispatcher/Leave": EVERY_ROLE,
     "/shoal.Dispatcher/Wake": EVERY_ROLE,
+    "/shoal.Dispatcher/AnnounceRestart": EVERY_ROLE,
 }
 REGISTER_SECONDS = 10.0
 LEAVE_SECONDS = 3.0
@@ -63,7 +65,7 @@ Context = grpc.aio.ServicerContext[dispatcher_pb2.AgentMessage, dispatcher_pb2.M
 class Dispatcher(DispatcherServicer):
     """Serves the sessions of this manager's agents."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - one part for each kind of call
         self,
         memory: Memory,
         sessions: Sessions,
@@ -72,6 +74,7 @@ class Dispatcher(DispatcherServicer):
         draining: DrainingUpdates,
         attachments: Attachments,
         waker: Waker,
+        restarts: RestartAnnouncements,
     ) -> None:
         self._memory = memory
         self._sessions = sessions
@@ -80,6 +83,7 @@ class Dispatcher(DispatcherServicer):
         self._draining = draining
         self._attachments = attachments
         self._waker = waker
+        self._restarts = restarts
 
     @override
     async def Session(  # type: ignore[override]
@@ -160,6 +164,18 @@ class Dispatcher(DispatcherServicer):
         """Wake a service for which the calling node holds a request."""
         await self._waker.wake(_caller(context), ServiceID(request.service_id))
         return dispatcher_pb2.WakeReply()
+
+    @override
+    async def AnnounceRestart(
+        self,
+        request: dispatcher_pb2.AnnounceRestartRequest,
+        context: grpc.aio.ServicerContext[
+            dispatcher_pb2.AnnounceRestartRequest, dispatcher_pb2.AnnounceRestartReply
+        ],
+    ) -> dispatcher_pb2.AnnounceRestartReply:
+        """Record that the calling node's daemons restart."""
+        await self._restarts.store(_caller(context))
+        return dispatcher_pb2.AnnounceRestartReply()
 
     async def node_left(self, node: NodeID) -> None:
         """Record that a node has left; return once it is down, or after `LEAVE_SECONDS`."""

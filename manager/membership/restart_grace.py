@@ -6,6 +6,7 @@ the connection is accepted or refused, the host is up, and
 `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
 power or network gets no extra time. Both results are stored in the node, and `node_health`
 waits for one, so a busy leader or a slow store does not mark a live host down.
+`answering_hosts` takes over where the wait is long.
 """
 
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ from datetime import datetime, timedelta
 import structlog
 from msgspec.structs import replace
 
+from manager.lifecycle.restarting_nodes import is_restarting
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import (
     awaits_probe,
@@ -39,6 +41,17 @@ def needs_probe(event: Event, _: View) -> bool:
     return isinstance(event.after, Node) and awaits_probe(event.after)
 
 
+def is_watched(view: View, node: Node) -> bool:
+    """Whether the node's host has answered, and its tasks depend on that for long."""
+    return node.answered_at is not None and is_restarting(view, node)
+
+
+def without_answer(node: Node, now: datetime) -> Group:
+    """Return the change that records that a node's host is silent."""
+    changed = replace(node, message=Why.NO_RESPONSE().text, answered_at=None, updated_at=now)
+    return Group((Update(changed),), reason=changed.message)
+
+
 class RestartGrace:
     """Probes the agent port (`is_host_up`) of nodes that lost their session."""
 
@@ -50,7 +63,8 @@ class RestartGrace:
 
     async def reconcile(self) -> float | None:
         """Probe the hosts whose grace period is about to end, and record the results."""
-        due = [(self._due(node), node) for node in self._memory.nodes() if awaits_probe(node)]
+        lost = filter(awaits_probe, self._memory.nodes())
+        due = [(self._due(node), node) for node in lost if not is_watched(self._memory, node)]
         now = self._clock.now()
         if ready := [node for at, node in due if at <= now]:
             await self._probe_hosts(ready)
@@ -77,8 +91,7 @@ class RestartGrace:
     def _with_result(self, node: Node, *, has_answered: bool) -> Group:
         now = self._clock.now()
         if not has_answered:
-            changed = replace(node, message=Why.NO_RESPONSE().text, updated_at=now)
-            return Group((Update(changed),), reason=changed.message)
+            return without_answer(node, now)
         _log.info("node gets more time: its host answers", node=node.id)
         changed = replace(node, answered_at=now, updated_at=now)
         return Group((Update(changed),), reason="its host answers")

@@ -83,7 +83,7 @@ def test_other_major_is_refused_before_the_task_stops(db: Database) -> None:
     db.run(f"app stop {APP}")
     assert CANNOT_OPEN in db.refused()
 
-    db.cluster.sandbox("stop", "w1")
+    db.cluster.sandbox("kill", "w1", "daemons")
     try:
         eventually(lambda: db.cluster.node_state("m1", "w1").lower(), lambda s: "down" in s, 90)
         assert "node w1 is down" in " ".join(db.run("deploy", 1, typed="n\n").split())

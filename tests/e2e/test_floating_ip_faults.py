@@ -43,10 +43,10 @@ def await_problem(lan: Lan, words: str) -> None:
 
 
 @contextmanager
-def stopped(lan: Lan, *nodes: str) -> Iterator[None]:
+def stopped(lan: Lan, *nodes: str, is_crash: bool = False) -> Iterator[None]:
     """Stop the daemons; containers and keepalived keep running."""
     for node in nodes:
-        lan.cluster.sandbox("stop", node)
+        lan.cluster.sandbox(*(("kill", node, "daemons") if is_crash else ("stop", node)))
     try:
         yield
     finally:
@@ -162,7 +162,7 @@ def test_stopped_holder_yields_once_another_node_can_serve(lan: Lan) -> None:
     first = lan.settled()
     second = other(lan, first)
     traefik = pid_of(lan.cluster, second, "shoal-ingress")
-    with stopped(lan, first):
+    with stopped(lan, first, is_crash=True):
         lan.set_availability(second, "pause")  # its agent kills it, but no new task starts
         os.kill(traefik, signal.SIGSTOP)
         try:

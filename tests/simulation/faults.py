@@ -47,6 +47,8 @@ NETWORK = ("weather", "partition", "agent cut off", "short outage", "packet loss
 PROCESSES = ("manager", "leader", "agent", "host")
 SHUTDOWNS = ("reboot", "cancelled shutdown")
 """Not in `PROFILES`, whose seeds other tests rely on; `test_reboots.py` runs them."""
+RESTARTS = ("announced restart", "agent away")
+"""Like `SHUTDOWNS`; `test_restarts.py` runs them."""
 PROFILES: tuple[tuple[str, ...], ...] = (
     (),
     STORE,
@@ -86,6 +88,25 @@ async def shut_down(target: Target, node: NodeID) -> None:
     target.truth.say(f"{node} is off")
 
 
+async def stop_daemons(target: Target, node: NodeID) -> None:
+    """Stop a host's manager and then its agent, each after its announcement."""
+    target.truth.say(f"the daemons of {node} stop")
+    if (own := target.managers.get(node)) is not None:
+        await own.restarts.before_stop(node)
+        target.kill_manager(node)
+    reached = (m for name, m in target.managers.items() if target.network.linked(node, name))
+    if target.hosts[node].agent is not None and (manager := next(reached, None)) is not None:
+        await manager.restarts.before_stop(node)
+    target.hosts[node].kill()
+
+
+def start_daemons(target: Target, node: NodeID) -> None:
+    if target.hosts[node].powered:
+        target.start_manager(node)
+        target.hosts[node].begin()
+        target.truth.say(f"the daemons of {node} start")
+
+
 class FaultInjector:
     """Injects one fault after another, of the kinds in the run's profile."""
 
@@ -111,6 +132,8 @@ class FaultInjector:
             "host": self._host,
             "reboot": self._reboot,
             "cancelled shutdown": self._cancelled_shutdown,
+            "announced restart": self._announced_restart,
+            "agent away": self._agent_away,
         }
 
     async def run(self) -> None:
@@ -303,6 +326,20 @@ class FaultInjector:
         if host.powered:
             host.begin()
             self._say(f"agent {host.node} started")
+
+    async def _agent_away(self) -> None:
+        """Kill an agent for so long that its node may be down, while its host answers."""
+        node = self._rng.choice(tuple(self._target.hosts))
+        self._say(f"agent {node} is away")
+        self._target.hosts[node].kill()
+        await asyncio.sleep(self._rng.uniform(12.0, 25.0))
+        start_daemons(self._target, node)
+
+    async def _announced_restart(self) -> None:
+        node = self._rng.choice(tuple(self._target.hosts))
+        await stop_daemons(self._target, node)
+        await self._sleep_up_to(25.0)
+        start_daemons(self._target, node)
 
     async def _host(self) -> None:
         node = self._rng.choice(tuple(self._target.hosts))

@@ -4,6 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
+from manager.lifecycle.restarting_nodes import is_overdue
 from manager.serving import is_down
 from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
@@ -23,6 +24,7 @@ from shoal.model.ingress.floating_ip import (
 )
 from shoal.model.mesh import MeshSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
+from shoal.model.restarts import NodeRestart
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.network import HOST
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
@@ -103,10 +105,11 @@ def floating_plan(view: View, node: NodeID) -> FloatingPlan:
         task.service_id == service.id and task.wanted for task in view.tasks_of_node(node)
     )
     is_leaving = is_shutting_down(view, node)
+    without_routes = (one for one in nodes if is_down(one) or is_overdue(view, one))
     return FloatingPlan(
         address=address,
         candidates=tuple(candidate_of(view, one) for one in nodes),
-        down=tuple(candidate_of(view, one).vrrp_address for one in nodes if is_down(one)),
+        down=tuple(candidate_of(view, one).vrrp_address for one in without_routes),
         own=own,
         is_leaving=is_leaving,
         is_restored=is_restored(view),
@@ -135,7 +138,10 @@ def affects_floating_plans(event: Event, view: View) -> bool:
 def _matters(stored: StoredObject | None) -> object:
     match stored:
         case Node():
-            return stored.spec.labels, stored.addr, stored.state
+            lost_since = stored.lost_since if LAN_LABEL in stored.spec.labels else None
+            return stored.spec.labels, stored.addr, stored.state, lost_since
+        case NodeRestart():
+            return stored.overdue_loss
         case Service(spec=spec) if is_proxy_spec(spec) or address_of(spec):
             return True
         case Task(service_spec=spec) if is_proxy_spec(spec) or address_of(spec):

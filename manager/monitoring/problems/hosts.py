@@ -4,7 +4,10 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from shlex import quote
 
+from msgspec.structs import replace
+
 from manager.ingress.traefik_service import proxy_service
+from manager.lifecycle.restarting_nodes import is_restarting
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
@@ -20,6 +23,7 @@ from shoal.model.api.self_test import MEMORY_REMEDY
 from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.objects import Node
+from shoal.model.restarts import RESTART_LIMIT
 from shoal.model.states import Availability, NodeState
 from shoal.model.stored_causes import Why, parse_cause
 
@@ -41,6 +45,8 @@ def lost_host(
 ) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
     if facts.quorum and _is_reconnecting(node):
+        if is_restarting(view, node):
+            return _restarting(view, node, troubles)
         return _reconnecting(node, troubles)
     name = node.name
     risk = quorum.sentence if node.manager is not None else ""
@@ -107,6 +113,29 @@ def _reconnecting(node: Node, troubles: Sequence[Trouble]) -> Problem:
         services=tuple(trouble.name for trouble in troubles),
         hosts=(node.name,),
         actions=(Action(label="See whether it is back", command="shoal node ls"),),
+    )
+
+
+def _restarting(view: View, node: Node, troubles: Sequence[Trouble]) -> Problem:
+    name, minutes = node.name, RESTART_LIMIT.seconds // 60
+    return replace(
+        _reconnecting(node, troubles),
+        title=f"Shoal is restarting on {name}",
+        reason=sentences(
+            "Shoal was restarted or stopped there, and its containers keep running",
+            effects(troubles),
+            f"The node keeps its tasks for {minutes} minutes, unless its host stops responding",
+        ),
+        actions=(
+            Action(
+                label="If Shoal was stopped, start it",
+                command=on_host(view, node, "systemctl start shoal"),
+            ),
+            Action(
+                label="Move its tasks now",
+                command=f"shoal node drain {quote(name)}",
+            ),
+        ),
     )
 
 

@@ -5,20 +5,23 @@ starts the grace period here. A node that never had a session stays UNKNOWN. A s
 doubted (its manager seems dead) does not count, although its key lasts until the lease expires:
 a live agent opens a new one immediately. A host that responds while its daemons do not
 (`manager.membership.restart_grace` probes it) gets more time, and so does one whose probe has
-no result yet; a node that left gets none. If most nodes go silent together, the leader's own
-network is the likelier cause, so they get `MASS_SILENCE_LIMIT` instead of the grace period.
+no result yet. After an announced restart that time is `RESTART_LIMIT`; a node that left gets
+none. If most nodes go silent together, the leader's own network is the likelier cause, so they
+get `MASS_SILENCE_LIMIT` instead of the grace period.
 """
 
 from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.lifecycle.restarting_nodes import is_restarting
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node
+from shoal.model.restarts import RESTART_LIMIT
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why, parse_cause
 
@@ -37,7 +40,7 @@ that have long had no manager retry rarely, and some of their managers no longer
 """
 ANSWERING_HOST_LIMIT = timedelta(seconds=15)
 """How long a node may lack a session while its host responds, or twice the grace period if that
-is longer. Its containers keep running while its daemons restart, are upgraded, or have not yet
+is longer. Its containers keep running while its daemons restart after a crash, or have not yet
 noticed that their manager is gone.
 """
 MASS_SILENCE_LIMIT = timedelta(seconds=60)
@@ -113,7 +116,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return msgspec.structs.replace(decision, wake_at=_due(view, now, now))
     due = _due(view, node.lost_since, last_heard(node))
     if due <= now and awaits_probe(node):
-        due = _latest_due(view, node.lost_since)
+        due = latest_due(view, node.lost_since, is_announced=is_restarting(view, node))
     if now < due:
         return Decision(wake_at=due)
     return _after_grace_period(view, node, node.lost_since, now)
@@ -151,10 +154,16 @@ def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool
     silent = sum(
         _connected_between(node, late, now)
         if node.is_connected
-        else not _has_answered_first_probe(node, lost_at, due)
+        else not (
+            _is_expected_back(view, node) or _has_answered_first_probe(node, lost_at, due)
+        )
         for node in up
     )
     return silent >= 2 and 2 * silent > len(up)
+
+
+def _is_expected_back(view: View, node: Node) -> bool:
+    return node.answered_at is not None and is_restarting(view, node)
 
 
 def _has_answered_first_probe(node: Node, lost_at: datetime, due: datetime) -> bool:
@@ -171,14 +180,16 @@ def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
 def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:
     """Return when to mark a node down, given its session loss and last response."""
     cluster, allowed = view.cluster(), cluster_grace_period(view)
-    due = min(heard_at + allowed + view.stalled_since(heard_at), _latest_due(view, lost_at))
+    due = min(heard_at + allowed + view.stalled_since(heard_at), latest_due(view, lost_at))
     if cluster is None or cluster.forced_at is None:
         return due
     return max(due, cluster.forced_at + FORCED_CLUSTER_GRACE)
 
 
-def _latest_due(view: View, lost_at: datetime) -> datetime:
-    allowed = max(ANSWERING_HOST_LIMIT, 2 * cluster_grace_period(view))
+def latest_due(view: View, lost_at: datetime, *, is_announced: bool = False) -> datetime:
+    """Return when a node is down although its host answers."""
+    limit = RESTART_LIMIT if is_announced else ANSWERING_HOST_LIMIT
+    allowed = max(limit, 2 * cluster_grace_period(view))
     return lost_at + allowed + view.stalled_since(lost_at)
 
 

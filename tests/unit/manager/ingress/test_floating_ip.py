@@ -49,6 +49,7 @@ from shoal.model.ingress.floating_ip import (
 )
 from shoal.model.ingress.settings import SETTINGS
 from shoal.model.objects import EPOCH, Node, NodeReport, StoredObject
+from shoal.model.restarts import NodeRestart
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -225,6 +226,16 @@ def test_plan_names_the_candidates_that_are_down() -> None:
     view = tables(RECORD, PROXY, KEEPALIVED, DOWN_A, B, node("c", state=NodeState.DOWN))
     assert floating_plan(view, B.id).down == ("192.168.1.2",)
     assert floating_plan(tables(RECORD, PROXY, KEEPALIVED, A, B), B.id).down == ()
+
+
+def test_address_leaves_a_restarting_node_as_early_as_one_that_announced_nothing():
+    away = replace(A, session=None, lost_since=at(500))
+    announced = NodeRestart(id=NodeRestart.id_for(A.id))
+    overdue = replace(announced, overdue_loss=at(500))
+    rest = (RECORD, PROXY, KEEPALIVED, B)
+    assert floating_plan(tables(*rest, away, announced), B.id).down == ()
+    assert floating_plan(tables(*rest, away, overdue), B.id).down == ("192.168.1.2",)
+    assert floating_plan(tables(*rest, A, overdue), B.id).down == ()
 
 
 def problems_with_a_down(reports: Any, seconds: float = 600) -> dict[str, str]:

@@ -1,0 +1,90 @@
+"""Adds and deletes the records of nodes whose daemons restart. Runs on the leader.
+
+A record ends when this leader has seen one session of the node for `SETTLE_SECONDS`. Stored
+times would not do: after all managers have stopped, the store still shows the old sessions.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.lifecycle.restarting_nodes import (
+    is_overdue,
+    is_restarting,
+    may_miss_announcements,
+    recorded_restarts,
+)
+from manager.orchestration.orchestrator.node_health import awaits_probe, latest_due
+from manager.store.commit import Commit
+from manager.store.keyed_changes import insert
+from manager.store.memory import Memory
+from manager.view import View
+from shoal.common.aio.stalls import stalled_since
+from shoal.common.clock import Clock, monotonic
+from shoal.model.changes import Change, Delete, Event, Update
+from shoal.model.objects import Node
+from shoal.model.restarts import NodeRestart
+from shoal.model.states import NodeState
+
+SETTLE_SECONDS = 30.0
+"""Longer than a stopped manager's sessions stay in the store, plus the first probe."""
+
+
+def affects_restarts(event: Event, view: View) -> bool:
+    return isinstance(event.object, NodeRestart) or bool(view.all_keyed(NodeRestart))
+
+
+class RestartRecords:
+    """Presumes restarts that could not be announced, and ends those that are over."""
+
+    def __init__(self, memory: Memory, commit: Commit, clock: Clock) -> None:
+        self._memory = memory
+        self._commit = commit
+        self._clock = clock
+        self._connected_at: dict[tuple[str, int], float] = {}
+        """When this leader first saw a session together with a version of its node's record."""
+
+    async def reconcile(self) -> float | None:
+        changes = list(self._presumed())
+        waits: list[float] = []
+        earlier, self._connected_at = self._connected_at, {}
+        for node, record in recorded_restarts(self._memory):
+            if node.session is not None and node.is_connected:
+                key = (node.session.session, record.guard)
+                since = self._connected_at[key] = earlier.get(key, monotonic())
+                if (left := since + SETTLE_SECONDS + stalled_since(since) - monotonic()) > 0:
+                    waits.append(left)
+                else:
+                    changes.append(Delete(record))
+            elif node.state is not NodeState.READY:
+                changes.append(Delete(record))
+            elif (seconds := self._until_overdue(node)) is not None:
+                if seconds > 0:
+                    waits.append(seconds)
+                else:
+                    changes.append(Update(replace(record, overdue_loss=node.lost_since)))
+        if not changes:
+            return min(waits, default=None)
+        await self._commit.write_each("restart of a node's daemons", changes)
+        return 0.0
+
+    def _until_overdue(self, node: Node) -> float | None:
+        view = self._memory
+        if node.lost_since is None or is_overdue(view, node) or not is_restarting(view, node):
+            return None
+        return (latest_due(view, node.lost_since) - self._clock.now()).total_seconds()
+
+    def _presumed(self) -> Iterator[Change]:
+        if not may_miss_announcements(self._memory):
+            return
+        now = self._clock.now()
+        for node in filter(_has_answered, self._memory.nodes()):
+            if self._memory.keyed(NodeRestart, node.id) is None:
+                name = NodeRestart.id_for(node.id)
+                yield insert(
+                    NodeRestart(id=name, created_at=now, updated_at=now, is_presumed=True)
+                )
+
+
+def _has_answered(node: Node) -> bool:
+    return awaits_probe(node) and node.answered_at is not None
