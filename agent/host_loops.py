@@ -64,7 +64,6 @@ def host_loops(parts: AgentParts) -> list[Loop]:
         Loop("damaged files", DamageReview(parts.config.host).run),
         Loop("network", parts.network.run, period=30),
         Loop("peer probe", parts.network.peer_probe.run),
-        Loop("names", parts.discovery.run),
         Loop(
             "network endpoints",
             partial(parts.endpoints.run, engine.network_endpoints),

@@ -40,7 +40,7 @@ from agent.disk.state_files import StateFiles
 from agent.engine.engine import Engine, EngineLinks, EngineSettings
 from agent.git.leftovers import remove_git_jobs
 from agent.images.store import ImageStore
-from agent.loops import LoopRunner
+from agent.loops import Loop, LoopRunner
 from agent.mesh.host_mesh import Mesh
 from agent.metrics.recent_activity import RecentActivity
 from agent.metrics.recorder import ChartRecorder
@@ -60,8 +60,10 @@ from agent.settings import (
     plugin_settings,
 )
 from agent.volumes.local_driver import Volumes
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock, SystemClock
+from shoal.common.dns.zone_file import ZONE_FILE
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.damaged_files import DamagedFiles
@@ -82,7 +84,6 @@ class AgentParts(msgspec.Struct, frozen=True, kw_only=True):
     background: asyncio.TaskGroup
     files: StateFiles
     images: ImageStore
-    discovery: DnsServiceDiscovery
     network: HostNetwork
     engine: Engine
     nodes: ClusterAgentFactory
@@ -108,8 +109,8 @@ async def build_agent(
     hierarchies, files = cgroups.detect(), _state_files(config)
     images = ImageStore(config.images, clock, image_settings(config.host), files, node.images)
     await images.open()
-    dns, sockets = await _take_descriptors(supervisor, stack)
-    discovery = DnsServiceDiscovery(dns)
+    dns, sockets = await _take_descriptors(config, supervisor, stack)
+    discovery = await _start_dns(dns, loops, stack)
     network = await _start_network(config, discovery, changed, clock, stack)
     runtimes = installed_runtimes(config.host.default_runtime, hierarchies)
     settings = engine_settings(config, hierarchies, tuple(runtimes))
@@ -142,7 +143,6 @@ async def build_agent(
         background=background,
         files=files,
         images=images,
-        discovery=discovery,
         network=network,
         engine=engine,
         nodes=nodes,
@@ -218,13 +218,24 @@ async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...
 
 
 async def _take_descriptors(
-    supervisor: SupervisorClient | None, stack: AsyncExitStack
+    config: AgentConfig, supervisor: SupervisorClient | None, stack: AsyncExitStack
 ) -> tuple[ContainerDns, ListeningSockets]:
     """Return the parts whose sockets the supervisor has kept from the previous agent."""
     kept = await supervisor.take_descriptors() if supervisor is not None else {}
-    dns = ContainerDns(OptionalDescriptorKeeper(supervisor), kept, random.SystemRandom())
+    keeper = OptionalDescriptorKeeper(supervisor)
+    dns = ContainerDns(keeper, kept, random.SystemRandom(), zone_file=config.run / ZONE_FILE)
     stack.push_async_callback(dns.stop)
     return dns, ListeningSockets(supervisor, kept)
+
+
+async def _start_dns(
+    dns: ContainerDns, loops: LoopRunner, stack: AsyncExitStack
+) -> DnsServiceDiscovery:
+    """Answer each container from its adoption on, and until the other parts have stopped."""
+    discovery = DnsServiceDiscovery(dns)
+    await stack.enter_async_context(alongside(loops.run(Loop("names", discovery.run))))
+    stack.push_async_callback(dns.finish)
+    return discovery
 
 
 async def _start_engine(

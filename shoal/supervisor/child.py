@@ -137,6 +137,11 @@ class Child:
             self._next_tick = monotonic() + seconds
 
     @property
+    def is_serving(self) -> bool:
+        """Whether the process is ready, is not being stopped, and does not stand still."""
+        return self.is_ready and self._watch is not None and self._watch.is_beating
+
+    @property
     def deadline(self) -> float | None:
         """The monotonic time at which `tick` must be called next."""
         due = (self._next_tick, self._watch.deadline if self._watch else None)

@@ -100,6 +100,7 @@ class KeptDescriptors:
         if len(self._descriptors) >= MAX_KEPT:
             os.close(descriptor)
             return f"the host process already keeps {MAX_KEPT} descriptors, which is the limit"
+        os.set_inheritable(descriptor, False)  # `socket.recv_fds` ignores MSG_CMSG_CLOEXEC
         self._descriptors[name] = descriptor
         if persistent:
             self.persistent.add(name)
@@ -125,6 +126,11 @@ class KeptDescriptors:
 
     def descriptors(self) -> list[int]:
         return list(self._descriptors.values())
+
+    def with_prefix(self, prefix: str) -> dict[str, int]:
+        return {
+            name: kept for name, kept in self._descriptors.items() if name.startswith(prefix)
+        }
 
     def persistent_descriptors(self) -> dict[str, int]:
         return {name: self._descriptors[name] for name in sorted(self.persistent)}

@@ -55,6 +55,7 @@ class Supervisor:
             private_descriptors=(self._signal_reader, self._signal_writer),
         )
         self._processes.kept_descriptors.restore(systemd.passed)
+        self._processes.interim_dns.take_over()
         roles = Path(config.state) / state_records.ROLES
         self._request_handler = RequestHandler(self._processes, roles, systemd)
         report_upgrade_failure(config.run)
@@ -67,6 +68,7 @@ class Supervisor:
         self._ready: set[int] = set()
         self._stop_signals: set[int] = set()
         self._stopping = False
+        self._is_machine_stopping = False
         self._stopped = False
 
     @property
@@ -107,6 +109,7 @@ class Supervisor:
             _log.warning("programs were upgraded, restarting the supervisor")
             self._stop_children()
         run("address", self._follow_address)
+        run("interim DNS", self._answer_dns_for_agent)
         self._hold_for_mesh()
         self._answer_for_agent()
         for name, channel in processes.channels.items():
@@ -144,6 +147,11 @@ class Supervisor:
         listeners = [kept[name] for name in kept if name.startswith(LISTENING)]
         responder.respond_on(listeners, crash_message(problem))
 
+    def _answer_dns_for_agent(self) -> None:
+        agent = self._processes.agent
+        is_needed = not agent.is_serving and not self._is_machine_stopping
+        self._processes.interim_dns.follow(agent.pid, self._ready, is_needed=is_needed)
+
     def _open_api_socket(self) -> None:
         """Listen on the API's socket if no agent has got that far; the next takes it over."""
         if kept_name(self._api_socket) in self.persistent_descriptors:
@@ -175,7 +183,11 @@ class Supervisor:
         for channel in self._processes.channels.values():
             if channel.open:
                 poll.register(channel.socket, select.POLLIN)
+        interim_dns = self._processes.interim_dns
+        if interim_dns.connection is not None:
+            poll.register(interim_dns.connection, select.POLLIN)
         due = (
+            interim_dns.deadline,
             self._address_watch.deadline,
             responder.deadline,
             self._steps.deadline,
@@ -199,6 +211,7 @@ class Supervisor:
 
     def _stop_children(self, *, is_machine_stopping: bool = False) -> None:
         self._stopping = True
+        self._is_machine_stopping = is_machine_stopping
         self._request_handler.stop_all(
             self._on_all_stopped, is_machine_stopping=is_machine_stopping
         )

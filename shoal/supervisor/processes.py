@@ -22,6 +22,7 @@ from shoal.supervisor.control_channel import ControlChannel, KeptDescriptors
 from shoal.supervisor.crash_record import CrashRecord
 from shoal.supervisor.desired_processes import EtcdCommand
 from shoal.supervisor.error_responder import ErrorResponder
+from shoal.supervisor.interim_dns import InterimDns
 from shoal.supervisor.last_error import LastError
 from shoal.supervisor.preload import SHARED_MODULES
 from shoal.supervisor.spawn import execute, fork_program
@@ -63,6 +64,7 @@ class Processes:
     ) -> None:
         self.kept_descriptors = KeptDescriptors()
         self.error_responder = ErrorResponder()
+        self.interim_dns = InterimDns(Path(config.run), self.kept_descriptors)
         self.outdated = False
         self.channels: dict[str, ControlChannel] = {}
         self.etcd_command: EtcdCommand | None = None
@@ -136,6 +138,8 @@ class Processes:
         for channel in self.channels.values():
             channel.close()
         self.error_responder.close()
+        if self.interim_dns.connection is not None:
+            self.interim_dns.connection.close()
         for descriptor in (
             *(child.last_error.reader for child in self.children),
             *(child.last_error.writer for child in self.children if child is not forked),

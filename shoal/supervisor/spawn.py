@@ -10,13 +10,14 @@ import os
 import signal
 import sys
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
 from shoal.common.linux import libc
 from shoal.supervisor.last_error import write_exception
 
+_STDERR = 2
 _PR_SET_NAME = 15
 _PR_SET_TIMERSLACK = 29
 # When a Go program wakes up, it polls every 20 microseconds for a while, which is a third of
@@ -48,6 +49,23 @@ def fork_program(name: str, run: Callable[[], int | None], errors: int) -> int:
         traceback.print_exc()
     finally:
         _exit(status)
+
+
+def fork_detached(name: str, run: Callable[[], None], keep: Collection[int]) -> None:
+    """Call `run` in a process that is no child, and outlives the supervisor.
+
+    It has only the standard descriptors and those in `keep`, and so holds no lock.
+    """
+
+    def fork_again() -> None:
+        for descriptor in {int(entry) for entry in os.listdir("/proc/self/fd")} - {*keep}:
+            if descriptor > _STDERR:
+                os.closerange(descriptor, descriptor + 1)  # that of the listing is closed
+        if os.fork() == 0:  # which clears the parent-death signal
+            os.setsid()
+            run()
+
+    os.waitpid(fork_program(name, fork_again, _STDERR), 0)
 
 
 def execute(

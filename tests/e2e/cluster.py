@@ -172,9 +172,10 @@ class Cluster:
             try:
                 words = (entry / "cmdline").read_bytes().split(b"\0")
                 fields = (entry / "stat").read_text().rpartition(")")[2].split()
+                name = (entry / "comm").read_text().strip()
             except OSError:
                 continue
-            if fields[0] in "ZX":
+            if fields[0] in "ZX" or name == "shoal-dns":  # which outlives the daemons
                 continue
             if wanted in words and b"host" in words:
                 found.add(int(entry.name))

@@ -18,7 +18,7 @@ from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 
 RESOLVER = ("127.0.0.11", 53)
 
@@ -67,14 +67,17 @@ class Container:
 
 
 def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
-    host: Cluster, third: Version, fourth: Version
+    host: Cluster, third: Version, fourth: Version, fifth: Version
 ) -> None:
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
 
     def switch(version: Version) -> None:
         host.sandbox("stop", "m1")
-        assert not containers[0].resolves()
+        if host.shoal == (str(TODAY.shoal),):
+            await_answers()
+        else:
+            assert not containers[0].resolves()
         host.shoal = (str(version.shoal),)
         host.sandbox("start", "m1")
         await_answers()
@@ -89,5 +92,5 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
             await_answers()
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
-        for version in (fourth, third, TODAY):
+        for version in (fifth, TODAY, fourth, third, TODAY):
             switch(version)

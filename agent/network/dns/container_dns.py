@@ -7,7 +7,9 @@ Order of the calls:
     set_networks(...)          a running container joined or left a network
     close(container)           before its namespace is to vanish, which open sockets prevent
     close_unclaimed()          after a restart, when all adopted containers are open
-    run()                      answers queries and repairs rules, in the owner's TaskGroup
+    run()                      answers queries and repairs rules, in the owner's TaskGroup;
+                               may start before all the others
+    finish()                   before `run` is cancelled
 
 After a restart, call `set_views` with the networks from the agent's journal before `open`:
 until all networks of a container are known, its rules stay as they are and its queries wait.
@@ -23,9 +25,9 @@ import random
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import ParamSpec, Protocol, TypeVar
 
-import msgspec
 import structlog
 
 from agent.network.desired_state import RESOLVER, Interface
@@ -40,20 +42,24 @@ from agent.network.dns.network_views import (
     sources_of,
     virtual_ip_overrides,
 )
+from agent.network.dns.zone_writer import ZoneWriter
 from agent.network.load_balancing import Backends, changed_backends
 from agent.network.nftables.container_rules import ContainerRules
 from agent.network.nftables.resolver_rules import PORT
 from shoal.common.clock import monotonic
-from shoal.common.dns.server import DnsServer, Sockets, Upstream
-from shoal.common.dns.upstream import HostServers, open_here
-from shoal.common.linux.netns import open_socket_beside, run_beside
+from shoal.common.dns.server import DnsForwarding, DnsServer, Sockets, upstream_for
+from shoal.common.dns.upstream import HostServers
+from shoal.common.dns.zone_file import ContainerZones
+from shoal.common.host.kept_sockets import DNS_SOCKETS, dns_socket_names
+from shoal.common.linux.netns import are_in_same_namespace, open_socket_beside, run_beside
+from shoal.model.dns.answers import Zone
 from shoal.model.errors import AlreadyExists, Internal, NotFound
 
 _log = structlog.get_logger(__name__)
 _RETRY_SECONDS = 1.0
 _CHECK_SHARE = 0.05
 """The share of time for checks while containers keep changing their firewalls."""
-_PREFIX = "names/"
+_FINISH_SECONDS = 1.0
 P = ParamSpec("P")
 T = TypeVar("T")
 _ChangedVips = Mapping[str, Mapping[str, Backends | None]]
@@ -69,18 +75,6 @@ class DescriptorKeeper(Protocol):
     async def drop_descriptor(self, name: str) -> None:
         """Close the stored file descriptor. Idempotent."""
         ...
-
-
-class DnsForwarding(msgspec.Struct, frozen=True, kw_only=True):
-    """The upstream name servers for names outside a container's networks.
-
-    Attributes:
-        servers: queried from inside the container, instead of the host's name servers.
-        external: False if all networks are internal: the host's name servers are then not used.
-    """
-
-    servers: tuple[str, ...] = ()
-    external: bool = True
 
 
 LIKE_HOST = DnsForwarding()
@@ -151,6 +145,7 @@ class ContainerDns:
             components are left alone.
         rng: for query ids and the order of answers; must not be predictable.
         host_servers: returns the host's name servers.
+        zone_file: gets the zones from `close_unclaimed` on, for the interim DNS server.
     """
 
     def __init__(
@@ -159,15 +154,17 @@ class ContainerDns:
         inherited: Mapping[str, int],
         rng: random.Random,
         host_servers: Callable[[], Sequence[str]] | None = None,
+        zone_file: Path | None = None,
     ) -> None:
         self._keeper = keeper
         self._inherited = {
             name: socket.socket(fileno=descriptor)
             for name, descriptor in inherited.items()
-            if name.startswith(_PREFIX)
+            if name.startswith(DNS_SOCKETS)
         }
         self._host_servers = host_servers or HostServers()
         self._server = DnsServer(rng)
+        self._zone_writer = ZoneWriter(zone_file)
         self._executor = ThreadPoolExecutor(1, "names")
         self._lock = asyncio.Lock()
         self._retry_needed = asyncio.Event()  # rules changed, or something failed
@@ -262,6 +259,7 @@ class ContainerDns:
     async def close_unclaimed(self) -> None:
         """Close inherited sockets of containers that no longer exist."""
         async with self._lock:
+            self._zone_writer.start()
             inherited, self._inherited = self._inherited, {}
             for name, unclaimed in inherited.items():
                 unclaimed.close()
@@ -287,9 +285,14 @@ class ContainerDns:
             return _RETRY_SECONDS
         return min(check_seconds / _CHECK_SHARE, _RETRY_SECONDS)
 
+    async def finish(self) -> None:
+        """Stop reading queries, and wait briefly for the answers to forwarded ones."""
+        await self._server.finish(_FINISH_SECONDS)
+
     async def stop(self) -> None:
         """Shut down, leaving nftables rules and stored sockets in place. Idempotent."""
         async with self._lock:
+            self._zone_writer.stop()
             for container in self._containers.values():
                 self._server.remove(container.name)
                 self._stop_listening(container)
@@ -343,11 +346,16 @@ class ContainerDns:
                     )
 
     async def _open_sockets(self, container: _Container) -> None:
-        names = _descriptor_names(container.name)
-        inherited = [self._inherited.pop(name, None) for name in names]
-        if inherited[0] is not None and inherited[1] is not None:
-            container.sockets = Sockets(inherited[0], inherited[1])
+        names = dns_socket_names(container.name, PORT)
+        inherited = [self._inherited.pop(name) for name in names if name in self._inherited]
+        # A container that has started again has its old id, but a new namespace.
+        if len(inherited) == len(names) and await self._call(
+            are_in_same_namespace, inherited[0].fileno(), container.rules.fileno()
+        ):
+            container.sockets = Sockets(*inherited)
             return
+        for unusable in inherited:
+            unusable.close()
         try:
             opened = await self._call(open_dns_sockets, container.rules.fileno())
         except Internal as error:
@@ -377,8 +385,7 @@ class ContainerDns:
             views = [self._views[n] for n in keys if n in self._views]
             zones = lookup_order(views, each.app, each.addresses, each.replaced)
             if each.sockets is not None and (each.rules_applied or each.served):
-                self._server.serve(each.name, each.sockets, zones, self._upstream(each))
-                each.served = True
+                self._serve(each, each.sockets, zones)
         if any(container.failing for container in chosen):
             self._retry_needed.set()
         return failed
@@ -423,15 +430,14 @@ class ContainerDns:
     def _views_of(self, container: _Container) -> list[NetworkView]:
         return [self._views[n] for n in container.networks if n in self._views]
 
-    def _upstream(self, container: _Container) -> Upstream | None:
+    def _serve(self, container: _Container, sockets: Sockets, zones: Sequence[Zone]) -> None:
         servers = tuple(server for server in container.forwarding.servers if server != RESOLVER)
-        if servers:
-            return Upstream(
-                lambda: servers, functools.partial(self._open_socket_inside, container)
-            )
-        return (
-            Upstream(self._host_servers, open_here) if container.forwarding.external else None
-        )
+        forwarding = DnsForwarding(servers=servers, external=container.forwarding.external)
+        open_inside = functools.partial(self._open_socket_inside, container)
+        upstream = upstream_for(forwarding, self._host_servers, open_inside)
+        self._server.serve(container.name, sockets, zones, upstream)
+        self._zone_writer.put(container.name, ContainerZones(zones, forwarding))
+        container.served = True
 
     async def _open_socket_inside(
         self, container: _Container, family: int, kind: int
@@ -445,9 +451,10 @@ class ContainerDns:
 
     async def _close(self, container: _Container) -> None:
         del self._containers[container.name]
+        self._zone_writer.remove(container.name)
         self._server.remove(container.name)
         self._stop_listening(container)
-        for name in _descriptor_names(container.name):
+        for name in dns_socket_names(container.name, PORT):
             await self._keeper.drop_descriptor(name)
 
     def _log_problem(self, container: _Container, problem: str) -> None:
@@ -461,11 +468,6 @@ class ContainerDns:
             return await asyncio.get_running_loop().run_in_executor(self._executor, work)
         except OSError as error:
             raise Internal(f"a container's network cannot be changed: {error}") from error
-
-
-def _descriptor_names(container: str) -> tuple[str, str]:
-    """The names include the port, so that an agent that uses another one closes the sockets."""
-    return f"{_PREFIX}{container}/udp{PORT}", f"{_PREFIX}{container}/tcp{PORT}"
 
 
 def _changed_vips(

@@ -14,13 +14,14 @@ from typing import Protocol
 import structlog
 
 from agent.network.desired_state import GWBRIDGE, ClusterNetworks, Endpoint
-from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper, DnsForwarding
+from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper
 from agent.network.dns.held_virtual_ips import HeldVirtualIps
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
 from agent.network.nftables.docker_dns_chains import add_docker_dns_chains
 from agent.network.nftables.inbound_rules import add_inbound_rules
 from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
 from shoal.common.clock import monotonic
+from shoal.common.dns.server import DnsForwarding
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError, Internal, Unavailable
 

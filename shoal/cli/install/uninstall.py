@@ -20,6 +20,7 @@ from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
 from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
+from shoal.common.host.kept_sockets import INTERIM_DNS_SOCKET
 from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
 from shoal.common.host.supervisor_messages import (
     STOP_CONTAINERS_FILE,
@@ -109,6 +110,7 @@ def _stop(config: HostConfig) -> None:
 
 def _clean_up(config: HostConfig) -> None:
     """Clean up kernel state as a reboot would; containers may outlive a stopped host."""
+    Path(config.run, INTERIM_DNS_SOCKET).unlink(missing_ok=True)
     group = f"shoal/{config.instance}"
     # Replicated volumes must work until their containers have ended.
     for pid in (left := cgroups.members(group) - cgroups.members(f"{group}/volumes")):

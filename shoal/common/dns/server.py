@@ -1,19 +1,20 @@
 """DNS server for all containers of a host: two sockets in each namespace, one event loop.
 
 Known names are answered from memory. Other queries are forwarded, with a per-container and a
-total limit. `container_dns` opens the sockets. The supervisor keeps copies of them, so queries
-wait in their buffers while the agent restarts.
+total limit. The agent opens the sockets. The supervisor keeps copies of them, on which its
+interim server answers while the agent restarts. Of two servers, only one reads each query.
 """
 
 import asyncio
 import random
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any
 
 import msgspec
 import structlog
 
-from shoal.common.dns.upstream import OpenSocket, query_servers
+from shoal.common.dns.upstream import OpenSocket, open_here, query_servers
 from shoal.model.dns import messages
 from shoal.model.dns.answers import Zone, answer
 
@@ -31,6 +32,29 @@ class Upstream(msgspec.Struct, frozen=True):
 
     servers: Callable[[], Sequence[str]]
     open_socket: OpenSocket
+
+
+class DnsForwarding(msgspec.Struct, frozen=True, kw_only=True):
+    """The upstream name servers for names outside a container's networks.
+
+    Attributes:
+        servers: queried from inside the container, instead of the host's name servers.
+        external: False if all networks are internal: the host's name servers are then not used.
+    """
+
+    servers: tuple[str, ...] = ()
+    external: bool = True
+
+
+def upstream_for(
+    forwarding: DnsForwarding,
+    host_servers: Callable[[], Sequence[str]],
+    open_inside: OpenSocket,
+) -> Upstream | None:
+    """Return a container's upstream; `open_inside` opens a socket in its namespace."""
+    if forwarding.servers:
+        return Upstream(lambda: forwarding.servers, open_inside)
+    return Upstream(host_servers, open_here) if forwarding.external else None
 
 
 class Sockets(msgspec.Struct, frozen=True):
@@ -64,6 +88,8 @@ class DnsServer:
         self._clients: dict[str, _Client] = {}
         self._forwarded = 0
         self._group: asyncio.TaskGroup | None = None
+        self._unfinished: set[asyncio.Task[None]] = set()
+        self._is_finishing = False
 
     async def run(self) -> None:
         """Answer queries until cancelled."""
@@ -77,6 +103,17 @@ class DnsServer:
             self._group = None
             for client in self._clients.values():
                 _stop_listening(client)
+
+    async def finish(self, seconds: float) -> None:
+        """Leave new queries to the next server, and answer those that were read.
+
+        Call it before `run` is cancelled. A lost query costs its client a timeout.
+        """
+        self._is_finishing = True
+        for client in self._clients.values():
+            _stop_listening(client)
+        if self._unfinished:
+            await asyncio.wait(self._unfinished, timeout=seconds)
 
     def serve(
         self,
@@ -99,7 +136,14 @@ class DnsServer:
             _stop_listening(client)
             client.sockets.close()
 
+    def _start(self, group: asyncio.TaskGroup, work: Coroutine[Any, Any, None]) -> None:
+        task = group.create_task(work)
+        self._unfinished.add(task)
+        task.add_done_callback(self._unfinished.discard)
+
     def _listen(self, client: _Client) -> None:
+        if self._is_finishing:
+            return
         loop = asyncio.get_running_loop()
         loop.add_reader(client.sockets.datagrams, self._read, client)
         loop.add_reader(client.sockets.listener, self._accept, client)
@@ -126,7 +170,7 @@ class DnsServer:
             return reply
         if client.upstream is None or self._group is None or not self._may_forward(client):
             return messages.failure(query, message[:2], messages.SERVER_FAILURE)
-        self._group.create_task(self._forward_datagram(client, message, query, sender))
+        self._start(self._group, self._forward_datagram(client, message, query, sender))
         return None
 
     def _may_forward(self, client: _Client) -> bool:
@@ -176,7 +220,7 @@ class DnsServer:
             return
         connection.setblocking(False)
         client.connections += 1
-        self._group.create_task(self._serve(client, connection))
+        self._start(self._group, self._serve(client, connection))
 
     async def _serve(self, client: _Client, connection: socket.socket) -> None:
         writer = None

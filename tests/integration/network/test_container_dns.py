@@ -4,23 +4,22 @@ import asyncio
 import contextlib
 import os
 import random
-import signal
 import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from pathlib import Path
 
 import dnslib
 import pytest
 
-from agent.network.dns.container_dns import LIKE_HOST, ContainerDns, DnsForwarding
+from agent.network.dns.container_dns import LIKE_HOST, ContainerDns
 from agent.network.dns.network_views import NetworkView, local_view
 from agent.network.dns.zones import NamedContainer
 from agent.network.netlink.channel import Channel
 from agent.network.nftables import reading, resolver_rules
 from agent.network.nftables.docker_dns_chains import add_docker_dns_chains
 from agent.network.nftables.reading import read_generation
+from shoal.common.dns.server import DnsForwarding
 from shoal.model.errors import AlreadyExists
 from tests.integration.network.lab import inside
 from tests.integration.network.lan import (
@@ -35,7 +34,6 @@ from tests.integration.network.lan import (
     serving,
     talk,
 )
-from tests.integration.supervisor.running import host
 from tests.polling import until
 
 pytestmark = pytest.mark.root
@@ -515,24 +513,30 @@ async def test_internal_networks_do_not_forward_queries(keeper: Keeper) -> None:
         await made.dns.close("client")
 
 
-async def test_query_during_an_agent_crash_is_answered_after_restart(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_container_that_started_again_gets_sockets_in_its_new_namespace(
+    keeper: Keeper,
 ) -> None:
-    monkeypatch.setenv("SHOAL_TEST_NAMESPACE", str(path("two")))
-    program = "tests.integration.network.programs.dns_agent"
-    with host(tmp_path, program) as supervised:
-        left = Path(supervised.config.run) / "left"
-        await until(left.exists)
-        assert left.read_text() == "0"
-        assert found(await resolve("web", container="two")) == ["10.97.0.2"]
-        for round_ in range(3):
-            left.unlink()
-            first = supervised.wait_pid("agent")
-            os.kill(first, signal.SIGSTOP)  # so that the query stays queued
-            async with asyncio.TaskGroup() as group:
-                asked = group.create_task(resolve("web", container="two", within=10))
-                await asyncio.sleep(0)
-                os.kill(first, signal.SIGKILL)
-                assert found(await asked) == ["10.97.0.2"], round_
-            await until(left.exists)
-            assert left.read_text() == "2"
+    async with running(keeper) as made:
+        await made.dns.set_views("cluster", {"n": view("one")})
+        await made.open("client", "n")
+    async with running(keeper) as made:
+        await made.dns.set_views("cluster", {"n": view("one")})
+        descriptor = os.open(path("two"), os.O_RDONLY | os.O_CLOEXEC)
+        await made.dns.open("client", descriptor, ["n"])
+        os.close(descriptor)
+        assert found(await resolve("one", container="two")) == [address("one")]
+        await made.dns.close("client")
+
+
+async def test_stopping_agent_answers_the_queries_that_it_has_forwarded(keeper: Keeper) -> None:
+    loop = asyncio.get_running_loop()
+    with socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as upstream:
+        upstream.bind((HOST_SERVER, 53))
+        async with asyncio.TaskGroup() as group, running(keeper, HOST_SERVER) as made:
+            await made.dns.set_views("cluster", {"n": view("one")})
+            await made.open("client", "n")
+            asked = group.create_task(resolve("example.com"))
+            query, sender = await loop.sock_recvfrom(upstream, 4096)
+            loop.call_later(0.05, upstream.sendto, Server().answer(query, by_tcp=False), sender)
+            await made.dns.finish()
+    assert found(asked.result()) == ["192.0.2.7"]
