@@ -1167,7 +1167,7 @@ class AssignedTask(_message.Message):
     IS_LAST_FIELD_NUMBER: _builtins.int
     IS_SPARED_FIELD_NUMBER: _builtins.int
     MAY_START_SLOWLY_FIELD_NUMBER: _builtins.int
-    RESTARTS_LOCALLY_FIELD_NUMBER: _builtins.int
+    LOCAL_RESTARTS_FIELD_NUMBER: _builtins.int
     NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
@@ -1184,7 +1184,6 @@ class AssignedTask(_message.Message):
     is_last: _builtins.bool
     is_spared: _builtins.bool
     may_start_slowly: _builtins.bool
-    restarts_locally: _builtins.bool
     @_builtins.property
     def container(self) -> Global___ContainerSpec: ...
     @_builtins.property
@@ -1201,6 +1200,8 @@ class AssignedTask(_message.Message):
     def run_options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def routed_ports(self) -> Global___RoutedPorts: ...
+    @_builtins.property
+    def local_restarts(self) -> Global___LocalRestarts: ...
     @_builtins.property
     def namespace_owners(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -1229,16 +1230,43 @@ class AssignedTask(_message.Message):
         is_last: _builtins.bool = ...,
         is_spared: _builtins.bool = ...,
         may_start_slowly: _builtins.bool = ...,
-        restarts_locally: _builtins.bool = ...,
+        local_restarts: Global___LocalRestarts | None = ...,
         namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "restarts_locally", b"restarts_locally", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedTask: _TypeAlias = AssignedTask  # noqa: Y015
+
+@_typing.final
+class LocalRestarts(_message.Message):
+    """After which exits a node restarts a task's container while it has no manager."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AFTER_FAILURE_FIELD_NUMBER: _builtins.int
+    AFTER_SUCCESS_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
+    after_failure: _builtins.bool
+    after_success: _builtins.bool
+    delay_ms: _builtins.int
+    def __init__(
+        self,
+        *,
+        after_failure: _builtins.bool = ...,
+        after_success: _builtins.bool = ...,
+        delay_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_failure", b"after_failure", "after_success", b"after_success", "delay_ms", b"delay_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LocalRestarts: _TypeAlias = LocalRestarts  # noqa: Y015
 
 @_typing.final
 class RoutedPorts(_message.Message):

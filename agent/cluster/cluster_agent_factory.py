@@ -105,7 +105,12 @@ class ClusterAgentFactory:
         )
         credentials, files = in_memory_secrets.credentials, in_memory_secrets.dependencies
         controllers = EngineControllers(
-            self._engine, images, credentials, files, lambda: worker.assignments
+            self._engine,
+            images,
+            credentials,
+            files,
+            lambda: worker.assignments,
+            lambda: worker.reports.has_session,
         )
         proxies = self._proxies = ProxyTasks(
             controllers,

@@ -7,9 +7,13 @@ running waits briefly for the next, and updates are spaced out while many tasks 
 by the task managers, sent by `agent.cluster.session`.
 """
 
+import asyncio
 import math
 from collections.abc import Callable, Mapping
 
+from agent.task.local_restarts import ANSWER_SECONDS
+from shoal.common.aio.stalls import awake_timeout
+from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import monotonic
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
@@ -35,6 +39,8 @@ class Reports:
         self._sequence = 0
         self._starting: set[TaskID] = set()
         self._spaced_until = self._waits_until = -math.inf
+        self._session_began = -math.inf
+        self._acknowledged = asyncio.Event()
         self.wake: Callable[[], None] | None = None
 
     def put(self, task: TaskID, status: TaskStatus, *, is_held: bool = False) -> None:
@@ -63,6 +69,7 @@ class Reports:
 
     def begin_session(self) -> None:
         """Reset for a new session: all statuses are sent again."""
+        self._session_began = monotonic()
         self._sequence = 0
         self._sent = ()
         self._spaced_until = self._waits_until = -math.inf
@@ -90,8 +97,31 @@ class Reports:
         """Record that the update with that number, and all before it, are stored."""
         if sequence >= self._sequence:
             self._sent = ()
+            self._acknowledged.set()
             if self._waiting:
                 self.wake_session()
+
+    @property
+    def has_session(self) -> bool:
+        return self.wake is not None
+
+    async def wait_until_stored(self, task: TaskID, seconds: float) -> bool:
+        """Return whether a manager stores the task's newest status in time.
+
+        A session that opens just before the time is up gets `ANSWER_SECONDS`.
+        """
+
+        def is_stored() -> bool:
+            return task not in self._waiting and task not in self._sent
+
+        while seconds > 0:
+            try:
+                async with awake_timeout(seconds):
+                    return await wait_for_condition(self._acknowledged, is_stored)
+            except TimeoutError:
+                left = self._session_began + ANSWER_SECONDS - monotonic()
+                seconds = left if self.has_session and left > _TIMER_SLACK else 0
+        return False
 
     @property
     def all_acknowledged(self) -> bool:

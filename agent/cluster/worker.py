@@ -311,6 +311,7 @@ class Worker:
             self._on_status,
             self._clock,
             self._rng,
+            wait_until_stored=self._reports.wait_until_stored,
         )
         self._managers[task.id] = manager
         self._on_status(task.id, status)

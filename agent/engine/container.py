@@ -38,6 +38,8 @@ class Container:
         secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
         task_over: the container's task has ended or is stopping, so it must not restart.
+        awaits_restart: its task's node restarts it soon, unless a manager answers.
+        was_killed: `docker kill` has ended the run, which for a task counts as a crash.
         interrupted_by: the error with which the engine is ending this run.
         stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
         before_clean_up: awaited once after the exit, while the network is still attached.
@@ -67,6 +69,8 @@ class Container:
         self.removed = False
         self.damage = ""
         self.task_over = False
+        self.awaits_restart = False
+        self.was_killed = False
         self.interrupted_by = ""
         self.stops_sidecars = False
         self.before_clean_up: list[Callable[[], Awaitable[None]]] = []

@@ -151,6 +151,8 @@ class ContainerStarter:
             await self._networking.detach(container.id)
         address = self._network_endpoints.default_port_address(record)
         ports = published_ports.port_bindings(record.config, record.host_config, address)
+        if container.awaits_restart and record.last_ports:
+            ports = record.last_ports  # the cluster still knows the randomly chosen ones
         # The endpoint is recorded before the start. The next agent would disconnect a running
         # container that has none on record; it removes endpoints whose container does not run.
         attachments = record.attachments

@@ -6,8 +6,8 @@ controller for each task of the worker.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 import structlog
@@ -16,6 +16,7 @@ from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAnd
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
 from agent.engine.container_update import ContainerUpdate
+from agent.engine.crashed_tasks import CrashedTask
 from agent.engine.engine import Engine
 from agent.engine.image_failures import ImageFailures
 from agent.engine.port_wait import PortWait
@@ -25,7 +26,7 @@ from agent.engine.task_images import ImagePuller, TaskImages
 from agent.engine.task_seeds import TaskSeeds
 from agent.engine.task_to_container import attachments_of, container_of, with_own_sockets
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
-from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
+from agent.runtime.task_controller import ContainerState, Crashed, OwnerEnded, RuntimeFailure
 from agent.task_delays import report_delay
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
@@ -72,8 +73,10 @@ class EngineControllers:
         credentials: Credentials,
         secrets_and_configs: SecretsAndConfigs,
         assignments: Callable[[], Assignments],
+        has_manager: Callable[[], bool],
     ) -> None:
         self._assignments = assignments
+        self._has_manager = has_manager
         self._slow_starts = SlowStarts()
         self._engine = engine
         self._images = images
@@ -89,6 +92,7 @@ class EngineControllers:
             task,
             assignments=self._assignments,
             slow_starts=self._slow_starts,
+            has_manager=self._has_manager,
         )
 
     def owned(self) -> Iterable[TaskID]:
@@ -98,7 +102,7 @@ class EngineControllers:
 class EngineController:
     """Runs one task's container; implements `agent.runtime.task_controller.Controller`."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the last three are named
         self,
         engine: Engine,
         images: ImagePuller,
@@ -108,6 +112,7 @@ class EngineController:
         *,
         assignments: Callable[[], Assignments],
         slow_starts: SlowStarts,
+        has_manager: Callable[[], bool] = lambda: True,
     ) -> None:
         self.failures = ImageFailures(lambda: credentials.of(task.id), images.task_failed)
         self._assignments = assignments
@@ -118,6 +123,7 @@ class EngineController:
         self._secrets_and_configs = secrets_and_configs
         self._task = task
         self._owners = sidecars.Owners(engine)
+        self._crashes = CrashedTask(engine, self._latest_task, has_manager)
         self._is_counted = False
         self._failure = ""  # why this controller has begun to stop the container
 
@@ -147,14 +153,14 @@ class EngineController:
 
     async def start(self) -> None:
         container = self._existing_container()
-        with self.failures.counted(container, self._task.container.image):
+        async with self._watched(container):
             await self._start(container)
 
     async def _start(self, container: Container) -> None:
         await self._resume_failure(container)
         if container.state.started_at is not None and not _is_running(container):
-            # It has already run, but the host crashed before that was journaled. A task runs
-            # only once.
+            # It has already run, but the host crashed before that was journaled. Only a local
+            # restart runs it again.
             self._check_exit(container)
             return
         await task_volumes.wait_for_adopted(self._engine, container)
@@ -205,7 +211,6 @@ class EngineController:
             container.task_over = True
             await self._before_stop(container)
             await self._engine.lifecycle.stop(container)
-            await self._remove_secrets()
             raise OwnerEnded(reason)
 
     async def _before_stop(self, container: Container) -> None:
@@ -214,8 +219,35 @@ class EngineController:
 
     async def wait(self) -> bool:
         container = self._existing_container()
-        with self.failures.counted(container, self._task.container.image):
+        async with self._watched(container):
             return await self._wait(container)
+
+    @asynccontextmanager
+    async def _watched(self, container: Container) -> AsyncIterator[None]:
+        """Handle the container's end in a step: raise `Crashed`, or free the task's files."""
+        try:
+            with self.failures.counted(container, self._task.container.image):
+                yield
+        except OwnerEnded:
+            await self._release()
+            raise
+        except RuntimeFailure as failure:
+            await self._after_step(container, str(failure))
+            raise
+        if container.task_over:
+            await self._after_step(container, "")
+
+    async def _after_step(self, container: Container, error: str) -> None:
+        if self._crashes.has_crashed(container, failed=bool(error)):
+            await self._crashes.hold(container)
+            raise Crashed(error, partial(self._restart, container), self._release)
+        if container.task_over and not container.may_run:
+            await self._release()
+
+    async def _restart(self, container: Container) -> None:
+        provide_files = partial(self._secrets_and_configs.provide, self._task)
+        if await self._crashes.restart(container, provide_files):
+            self._failure, self._is_counted = "", False
 
     async def _wait(self, container: Container) -> bool:
         await self._resume_failure(container)
@@ -231,7 +263,6 @@ class EngineController:
             await self._check_health(container)
             await self._next_change(container)
         container.task_over = True
-        await self._remove_secrets()
         self._check_exit(container)
         return True
 
@@ -244,7 +275,7 @@ class EngineController:
                 return
             seconds = (health.log[-1].end - started_at).total_seconds()
             if seconds >= self._slow_starts.allowed_seconds(self._task):
-                if not self._latest_task().is_spared:
+                if not self._is_spared(container):
                     self._slow_starts.failed(self._task, seconds)
                 await self._check_health(container)
                 return
@@ -252,7 +283,7 @@ class EngineController:
 
     async def _check_health(self, container: Container) -> None:
         """Stop the container and fail the task if it is unhealthy, or report it if spared."""
-        health, is_spared = container.health, self._latest_task().is_spared
+        health, is_spared = container.health, self._is_spared(container)
         if _is_unhealthy(container):
             if not is_spared:
                 await self._stop_failed(container, Why.STOPPED_UNHEALTHY().text)
@@ -263,6 +294,9 @@ class EngineController:
         elif health.log:  # after a restart, the last report holds until the first check
             has_failed = health.log[-1].exit_code
             report_delay(Why.CHECK_FAILED().text if has_failed else _delays(container))
+
+    def _is_spared(self, container: Container) -> bool:
+        return self._crashes.spares_unhealthy(container) or self._latest_task().is_spared
 
     async def _next_change(self, container: Container) -> None:
         with suppress(TimeoutError):
@@ -296,8 +330,7 @@ class EngineController:
         self._count_end(failed=True)
         container.task_over = True
         await self._before_stop(container)
-        await self._engine.lifecycle.stop(container)
-        await self._remove_secrets()
+        await self._crashes.stop(container, failure)
 
     async def shutdown(self) -> None:
         container = self.find_container()
@@ -313,14 +346,18 @@ class EngineController:
                 ),
                 routed=self._assignments().tasks.get(self._task.id, self._task).routed,
             )
-        await self._remove_secrets()
+        await self._release()
 
-    async def _remove_secrets(self) -> None:
-        """Remove the task's secrets early. An error must not change how the task has ended."""
+    async def _release(self) -> None:
+        """Free the task's secrets and address early. An error must not change how it ended."""
         try:
-            await self._secrets_and_configs.remove(self._task.id)
+            await self._free()
         except Exception:  # noqa: BLE001 - it is logged, and `remove` repeats the call
             _log.exception("secrets of an ended task not removed", task=self._task.id)
+
+    async def _free(self) -> None:
+        await self._secrets_and_configs.remove(self._task.id)
+        await self._crashes.release()
 
     async def set_default_cpu_shares(self, shares: int) -> None:
         """Give the container a CPU weight unless it has one. It is not restarted."""
@@ -335,7 +372,7 @@ class EngineController:
             await self._engine.lifecycle.stop(container, 0)
 
     async def remove(self) -> None:
-        await self._secrets_and_configs.remove(self._task.id)
+        await self._free()
         container = self.find_container()
         if container is None:
             return
@@ -393,7 +430,10 @@ class EngineController:
             raise OwnerEnded(reason)
         end = parse_cause(state.error)
         was_stopped = end.kind in (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME)
-        self._count_end(failed=bool(state.exit_code) or was_stopped)
+        has_failed = end.kind in (Why.STOPPED_UNHEALTHY, Why.POST_START_FAILED)
+        self._count_end(failed=bool(state.exit_code) or was_stopped or has_failed)
+        if has_failed:
+            raise RuntimeFailure(state.error, exit_code=state.exit_code)
         if was_stopped:  # a failure also with exit code 0
             raise RuntimeFailure(Why.INTERRUPTED(inner=end).text, exit_code=state.exit_code)
         if state.exit_code:

@@ -156,6 +156,7 @@ class Lifecycle(TaskOwner):
         if not container.state.running:
             raise not_running
         if stops:
+            container.was_killed = container.was_killed or not container.record.stopped_by_hand
             container.change(stopped_by_hand=True)
         with container.exit_waiter() as ended:
             try:
@@ -197,12 +198,13 @@ class Lifecycle(TaskOwner):
         """Record a user's stop and cancel a pending restart. False if already stopped."""
         check_observed(container)
         restarting = container.state.status == "restarting"
-        if not container.state.running and not restarting:
-            return False
-        container.change(stopped_by_hand=True)
+        is_active = container.state.running or restarting
+        if is_active or container.awaits_restart:
+            container.was_killed = False
+            container.change(stopped_by_hand=True)
         if restarting:
             container.cancel_restart.set()
-        return True
+        return is_active
 
     async def stop_for_shutdown(self, containers: Iterable[Container], limit: float) -> None:
         """Stop all running containers, each within its grace period, and `limit` seconds.

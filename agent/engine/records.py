@@ -19,7 +19,14 @@ from typing import Literal
 import msgspec
 from msgspec import field
 
-from agent.network.desired_state import BRIDGE, Attachment, Endpoint, Interface, NetworkName
+from agent.network.desired_state import (
+    BRIDGE,
+    Attachment,
+    Endpoint,
+    Interface,
+    NetworkName,
+    PortBinding,
+)
 from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import replace_file
 from shoal.model import state_records
@@ -165,6 +172,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
             may hang, as of its last start. Only child processes may touch them.
         apparmor_profile: its AppArmor profile as of its last start; empty without AppArmor.
         last_addresses: the IP addresses that it had on each network, by the network's id.
+        last_ports: the host ports that a task's container had, for a local restart.
     """
 
     networking: NetworkingConfig = NetworkingConfig()
@@ -186,6 +194,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
     remote_sources: tuple[str, ...] = ()
     apparmor_profile: str = ""
     last_addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    last_ports: tuple[PortBinding, ...] = ()
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:

@@ -1,4 +1,4 @@
-"""Counts, per service, the tasks that exited unexpectedly and will be replaced."""
+"""Counts, per service, the tasks that exited unexpectedly and are replaced or restarted."""
 
 from collections.abc import Collection
 

@@ -48,8 +48,11 @@ def resource_table(
             await networking.detach(container.id)
 
     async def release_addresses(container: Container) -> None:
-        endpoint = container.record.endpoint
-        container.change(endpoint=None, last_addresses=container.record.addresses_by_network)
+        record, endpoint = container.record, container.record.endpoint
+        ports = endpoint.ports if endpoint is not None and record.owner else record.last_ports
+        container.change(
+            endpoint=None, last_addresses=record.addresses_by_network, last_ports=ports
+        )
         await endpoints.release(container, endpoint=endpoint)
 
     return {

@@ -17,7 +17,7 @@ from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 
 def check_start(container: Container) -> None:
-    """Raise Conflict if this is a task's exited container: tasks run only once."""
+    """Raise Conflict if this is a task's exited container, which users cannot start."""
     if container.record.owner and not (container.state.running or container.restarting_by_user):
         raise start_refused(container)
 

@@ -214,6 +214,8 @@ class RouteApplier:
         if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
             await asyncio.to_thread(route_through_gateway, netns, interface)
             await asyncio.to_thread(fit_quic_handshake, netns, interface)
+        if self.wanted is None and self._open:  # a restart has closed it, and no load follows
+            await self._network.set_proxy_access(container.id, self._open)
         async with (
             open_loopback(netns, self._challenges, self._held) as traefik,
             alongside(self._keep_asking(pid, traefik)),

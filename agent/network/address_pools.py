@@ -33,6 +33,7 @@ class AddressPools:
         self._pools = {BRIDGE: AddressPool(local)}
         self._ipv6 = ipv6
         self._prefix6 = ""
+        self._reserved: dict[str, Address] = {}
         self._local: dict[str, tuple[LocalNetwork, tuple[AddressPool, ...]]] = {}
 
     @property
@@ -98,6 +99,13 @@ class AddressPools:
         for container, interface in attached:
             self.restore(container, interface)
 
+    def reserve(self, container: str, address: str | None) -> None:
+        """Give a gateway address to no other container; None ends the reservation."""
+        if address is None:
+            self._reserved.pop(container, None)
+        else:
+            self._reserved[container] = ip_address(address.partition("/")[0])
+
     def allocate(self, container: str, attachment: Attachment) -> Interface:
         """Return a new interface with addresses, a MAC address and gateways.
 
@@ -114,7 +122,9 @@ class AddressPools:
             raise FailedPrecondition(
                 "this host has no subnet for service tasks yet: no manager has assigned one"
             )
-        address = pool.allocate(container, _preferred(attachment))
+        others = self._reserved.keys() - {container} if network == GWBRIDGE else ()
+        avoided = {self._reserved[other] for other in others}
+        address = pool.allocate(container, _preferred(attachment), avoided)
         addresses = [f"{address}/{pool.subnet.prefixlen}"]
         if network == GWBRIDGE and self._prefix6 and attachment.ipv6:
             length = IPv6Network(self._prefix6).prefixlen + pool.subnet.prefixlen

@@ -248,6 +248,10 @@ class HostNetwork:
             await self._service_discovery.remove_container(container)
         await self._call(self._require_started().detach, container)
 
+    async def reserve_address(self, container: str, address: str | None) -> None:
+        """Keep a free gateway address for a detached container; None ends that. Idempotent."""
+        await self._call(self._require_started().reserve_address, container, address)
+
     async def adopt(self, endpoints: Sequence[Endpoint]) -> None:
         """Adopt running containers' endpoints after a restart, and remove leftovers."""
         await self._call(self._require_started().adopt, endpoints)

@@ -5,7 +5,7 @@ as possible. Nothing is stored on disk: after a restart, `take` restores the poo
 containers' records.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from shoal.model.errors import ResourceExhausted
@@ -62,19 +62,28 @@ class AddressPool:
         in_range = address in self.subnet and self._offset(address) is not None
         return in_range and address not in self._taken and address not in self._reserved
 
-    def allocate(self, owner: str, preferred: Iterable[Address] = ()) -> Address:
-        """Allocate an address, preferably from `preferred`; ResourceExhausted if full."""
+    def allocate(
+        self, owner: str, preferred: Iterable[Address] = (), avoided: Collection[Address] = ()
+    ) -> Address:
+        """Allocate an address, preferably from `preferred`; ResourceExhausted if full.
+
+        An `avoided` address is allocated only if no other is free.
+        """
         if not self.has_free_address:
             raise ResourceExhausted(
                 f"no free address in {self.subnet}: all {self._size} are in use on this host"
             )
-        if (address := next(filter(self.is_free, preferred), None)) is not None:
-            self.take(owner, address)
-            return address
+        for address in preferred:
+            if self.is_free(address) and address not in avoided:
+                self.take(owner, address)
+                return address
+        to_skip = set(avoided)
         while True:
             address = self.subnet.network_address.__class__(self._first + self._next)
             self._next = (self._next + 1) % self._count
-            if address not in self._taken and address not in self._reserved:
+            if address in to_skip:
+                to_skip.remove(address)
+            elif address not in self._taken and address not in self._reserved:
                 self._taken[address] = owner
                 return address
 

@@ -221,6 +221,9 @@ class NetworkReconciler:
             raise
         self._free(endpoint)
 
+    def reserve_address(self, container: str, address: str | None) -> None:
+        self._pools.reserve(container, address)
+
     def _free(self, endpoint: Endpoint) -> None:
         for binding in endpoint.ports:
             self.port_publisher.release(binding)

@@ -7,6 +7,7 @@ containers. Implemented by `agent.engine.controller` (containers of this host) a
 `agent/exec/controller.go`.
 """
 
+from collections.abc import Awaitable, Callable
 from datetime import datetime
 from typing import Protocol
 
@@ -40,6 +41,27 @@ class OwnerEnded(ClusterError):
     """A sidecar was stopped because its shared namespaces are gone. It is not a failure."""
 
 
+class Crashed(Exception):
+    """A container has exited, and its node may restart it. The caller awaits one of the two.
+
+    Attributes:
+        error: why the task fails if it ends; empty after exit code 0.
+        restart: starts the container again. The caller then repeats its step.
+        give_up: releases what was kept for the restart.
+    """
+
+    def __init__(
+        self,
+        error: str,
+        restart: Callable[[], Awaitable[None]],
+        give_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        super().__init__(error)
+        self.error = error
+        self.restart = restart
+        self.give_up = give_up
+
+
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     """What a task's status reports about its container."""
 
@@ -57,7 +79,7 @@ class Controller(Protocol):
 
     Every call is idempotent, because the task manager repeats the last step after an agent
     restart. Failures are `RuntimeFailure`; a sidecar's `start` and `wait` may raise
-    `OwnerEnded`.
+    `OwnerEnded`. For an exit that the task's `local_restarts` cover, they raise `Crashed`.
     """
 
     async def prepare(self) -> None:
@@ -67,8 +89,8 @@ class Controller(Protocol):
     async def start(self) -> None:
         """Start the container; return once it is running, and healthy if it has a health check.
 
-        A task runs only once, so a container that has already exited is not restarted. Then
-        this returns and `wait` reports the exit, or it fails with the exit code.
+        A container that has already exited is not restarted by this call. Then this returns and
+        `wait` reports the exit, or it fails with the exit code.
         """
         ...
 

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
-from agent.runtime.task_controller import Controller, OwnerEnded, RuntimeFailure
+from agent.runtime.task_controller import Controller, Crashed, OwnerEnded, RuntimeFailure
 from agent.task import state_machine
+from agent.task.local_restarts import RestartDelays, WaitUntilStored
 from agent.task.state_machine import Outcome, Step
 from agent.task_delays import reporting_delays
 from shoal.common.aio.backoff import Backoff
@@ -42,6 +43,7 @@ class TaskManager:
     """Brings one task from its present state to its desired state.
 
     `status` is the last known one from the journal, or that of a newly accepted task.
+    Without `wait_until_stored`, a crash always ends the task.
     """
 
     def __init__(
@@ -52,7 +54,11 @@ class TaskManager:
         report: Report,
         clock: Clock,
         rng: random.Random,
+        *,
+        wait_until_stored: WaitUntilStored | None = None,
     ) -> None:
+        self._wait_until_stored = wait_until_stored
+        self._restart_delays = RestartDelays()
         self._task = task
         self._status = status
         self._controller = controller
@@ -162,7 +168,7 @@ class TaskManager:
         error, retryable, restarted = "", False, False
         try:
             with reporting_delays(self._report_delay):
-                restarted = await self._call_controller(step)
+                restarted = await self._call_and_restart(step)
         except OwnerEnded as reason:
             return Outcome(stopped=str(reason), container=self._controller.state())
         except RuntimeFailure as failure:
@@ -190,6 +196,30 @@ class TaskManager:
         seconds = ROUTED_DRAIN_SECONDS if self._task.routed else DRAIN_SECONDS
         if not await wait_for_condition(self._changed, lambda: self._task.drained, seconds):
             _log.warning("task not drained in time", task=self._task.id, seconds=seconds)
+
+    async def _call_and_restart(self, step: Step) -> bool:
+        """Do a step. After a crash, restart the container unless a manager can replace it."""
+        try:
+            return await self._call_controller(step)
+        except Crashed as raised:
+            crash = raised
+        if not await self._report_exit():
+            self._restart_delays.note_restart()
+            await crash.restart()
+            return True
+        await crash.give_up()
+        if crash.error:
+            raise RuntimeFailure(crash.error)
+        return False
+
+    async def _report_exit(self) -> bool:
+        """Report an exit without ending the task; return whether a manager has stored that."""
+        if self._wait_until_stored is None:
+            return True
+        self._status = state_machine.with_container(self._status, self._controller.state())
+        self._report(self._task.id, self._status)
+        seconds = self._restart_delays.after_crash(self._task)
+        return await self._wait_until_stored(self._task.id, seconds)
 
     async def _call_controller(self, step: Step) -> bool:
         """Do a step; return True if a wait ended because a user restarted the container."""

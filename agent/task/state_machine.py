@@ -42,7 +42,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a step; it succeeded if `error` is empty.
 
     Attributes:
-        restarted: the container has not ended, because a user restarted it.
+        restarted: the container has not ended, because a user or its node restarted it.
         stopped: why the container was stopped although its task should run; not a failure.
         container: its latest state.
     """
@@ -160,7 +160,7 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
         return result
     if not is_terminal(result.state) and not (step is Step.WAIT and outcome.error):
         return result
-    updated = _with_container(status, outcome.container)
+    updated = with_container(status, outcome.container)
     if parse_cause(status.err).kind is Why.UNHEALTHY:  # managers decide by it
         return updated
     return with_delay(updated, outcome.error or "its container has not stopped yet", now)
@@ -168,7 +168,7 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
 
 def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
     effect = _EFFECTS[step]
-    updated = _with_container(status, outcome.container)
+    updated = with_container(status, outcome.container)
     if outcome.restarted:
         return updated
     if outcome.stopped and not is_terminal(updated.state):
@@ -196,7 +196,7 @@ def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStat
     return replace(status, timestamp=now, message=message, err=outcome.error)
 
 
-def _with_container(status: TaskStatus, container: ContainerState) -> TaskStatus:
+def with_container(status: TaskStatus, container: ContainerState) -> TaskStatus:
     """Copy container state into the status, keeping known IP addresses and ports."""
     if not container.container_id:
         return status

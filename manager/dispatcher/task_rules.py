@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.lifecycle.app_facts import AppFacts, facts_of_app
 from manager.lifecycle.first_starts import may_start_slowly
-from manager.lifecycle.local_restarts import restarts_locally
+from manager.lifecycle.local_restarts import local_restarts
 from manager.lifecycle.unhealthy_tasks import is_spared
 from manager.view import View
 from shoal.model.apps.journal import SpecJournal
@@ -53,7 +53,7 @@ class TaskRules:
         rules = {
             "is_spared": is_spared(view, task, app),
             "may_start_slowly": app.is_deployed and may_start_slowly(view, task),
-            "restarts_locally": restarts_locally(view, task, app),
+            "local_restarts": local_restarts(view, task, app),
         }
         return replace(assigned, **rules) if any(rules.values()) else assigned
 

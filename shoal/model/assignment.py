@@ -47,6 +47,21 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     listens_within: int = 0
 
 
+class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """After which exits a node restarts a task's container while it has no manager.
+
+    Even if there are none, the node does not leave the container stopped for being unhealthy.
+
+    Attributes:
+        after_success: after exit code 0.
+        delay_ms: the delay of the task's restart policy.
+    """
+
+    after_failure: bool = False
+    after_success: bool = False
+    delay_ms: int = 0
+
+
 class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task that this node has to run.
 
@@ -70,7 +85,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         is_spared: it keeps running when it is unhealthy, and its status says so.
         may_start_slowly: it may be importing or migrating data, so it is not stopped before it
             has been ready once.
-        restarts_locally: the node restarts its container after a crash while it has no manager.
+        local_restarts: only for the ingress, and for the tasks of `shoal deploy`.
     """
 
     id: TaskID
@@ -97,7 +112,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
     is_spared: bool = False
     may_start_slowly: bool = False
-    restarts_locally: bool = False
+    local_restarts: LocalRestarts | None = None
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

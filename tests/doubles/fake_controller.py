@@ -12,9 +12,10 @@ from ipaddress import ip_network
 
 import msgspec
 
-from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from agent.runtime.task_controller import ContainerState, Crashed, RuntimeFailure
+from agent.task.local_restarts import is_restarted
 from shoal.common.clock import Clock, monotonic
-from shoal.model.assignment import AssignedTask
+from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.ids import TaskID
 from shoal.model.stored_causes import Why
 
@@ -50,6 +51,7 @@ class ContainerEvent(StrEnum):
     """A container lifecycle event."""
 
     STARTED = "started"
+    RESTARTED = "restarted by its node"
     ENDED = "ended by itself"
     STOPPING = "told to stop"
     STOPPED = "stopped"
@@ -70,6 +72,8 @@ class FakeContainer:
         self.state = ContainerState()
         self.exit_code: int | None = None
         self.lost_power = False
+        self.is_of_earlier_boot = False
+        self.is_stopped = False
         self.changed = asyncio.Event()
         self._on_event = on_event
 
@@ -79,8 +83,12 @@ class FakeContainer:
 
     def start(self, state: ContainerState) -> None:
         """Mark the container as running."""
-        self.state = state
-        self._on_event(self.task.id, ContainerEvent.STARTED)
+        has_run = self.state.started_at is not None
+        self.state, self.exit_code = state, None
+        self.changed.clear()
+        self._on_event(
+            self.task.id, ContainerEvent.RESTARTED if has_run else ContainerEvent.STARTED
+        )
 
     def stopping(self) -> None:
         """Report that the container was asked to stop."""
@@ -91,6 +99,7 @@ class FakeContainer:
         if self.runs:
             self.exit_code = code
             self.lost_power = event is ContainerEvent.POWER_LOST
+            self.is_stopped = event is ContainerEvent.STOPPED
             self.changed.set()
             self._on_event(self.task.id, event)
 
@@ -107,6 +116,7 @@ class FakeHost:
         self._clock = clock
         self._behaviour = behaviour or (lambda _: Behaviour())
         self._on_event = on_event or (lambda _task, _event: None)
+        self.assignments: Callable[[], Assignments] = Assignments
         self.subnet = "10.128.0.0/24"
         self.containers: dict[TaskID, FakeContainer] = {}
         self._last_address = 0
@@ -155,6 +165,7 @@ class FakeHost:
     def lose_power(self) -> None:
         """Kill all containers at once."""
         for container in self.containers.values():
+            container.is_of_earlier_boot = container.state.started_at is not None
             container.end(KILLED, ContainerEvent.POWER_LOST)
 
 
@@ -218,13 +229,21 @@ class FakeController:
         if container.lost_power:
             reason = f"task: non-zero exit ({container.exit_code}): {Why.EXIT_CODE_LOST()}"
             raise RuntimeFailure(reason, exit_code=container.exit_code)
+        error = f"task: non-zero exit ({container.exit_code})" if container.exit_code else ""
         if self._behaviour.unhealthy:
-            raise RuntimeFailure("unhealthy container", exit_code=container.exit_code)
-        if container.exit_code:
-            raise RuntimeFailure(
-                f"task: non-zero exit ({container.exit_code})", exit_code=container.exit_code
-            )
+            error = "unhealthy container"
+        task = self._host.assignments().tasks.get(self._task.id, self._task)
+        has_crashed = not container.is_of_earlier_boot and not container.is_stopped
+        if has_crashed and is_restarted(task, failed=bool(error)):
+            raise Crashed(error, self._restart, self.shutdown)
+        if error:
+            raise RuntimeFailure(error, exit_code=container.exit_code)
         return True
+
+    async def _restart(self) -> None:
+        await asyncio.sleep(self._behaviour.start)
+        if self._host.busy_port(self._task) is None:
+            self._run(self._container())
 
     async def shutdown(self) -> None:
         container = self._host.containers.get(self._task.id)
@@ -251,7 +270,8 @@ class FakeController:
         container = self._host.containers.get(self._task.id)
         if container is None:
             return ContainerState()
-        return msgspec.structs.replace(container.state, exit_code=container.exit_code)
+        pid = container.state.pid if container.runs else 0
+        return msgspec.structs.replace(container.state, pid=pid, exit_code=container.exit_code)
 
     def _container(self) -> FakeContainer:
         container = self._host.containers.get(self._task.id)

@@ -135,6 +135,7 @@ def hasty_updates(witnessed: Sequence[str], at_end: set[tuple[str, str]]) -> Ite
 
 
 def second_starts(witnessed: Sequence[str]) -> Iterator[str]:
+    """Report tasks of `rolling` that started twice. It is no app, so nodes restart none."""
     for line, count in Counter(witnessed).items():
         if line.startswith("start") and count > 1:
             yield f"task {line.split()[-1]} was started {count} times"

@@ -9,11 +9,13 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.cli.sandbox.plan import HOME_ROUTER_ADDRESS
 from shoal.model.errors import ClusterError
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.load import Load
 from tests.e2e.mesh_network import change_public_address, ip
 from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
-from tests.faults.releases import public_addresses
+from tests.faults.releases import EDGES, SHOP, STAGING, public_addresses
+from tests.faults.renames import STORE
 from tests.faults.round import Round
 from tests.faults.services import PORT
 from tests.faults.sick_faults import damaged_file, damaged_store, stalled_share, starved_cpu
@@ -210,6 +212,32 @@ def unplug(now: Round) -> Iterator[None]:
     now.hosts.sandbox("link", host, "up")
 
 
+def crash_without_manager(now: Round) -> Iterator[None]:
+    """Unplug the node of the volume's writer or of a Traefik, and kill the apps' containers.
+
+    Traefik must come back by itself. An app's container may, if its spec has worked.
+    """
+    hosts = now.hosts
+    with_writer = [host for host in HOSTS if _containers(hosts, host, STORE)]
+    wanted = now.free(now.chance.choice([with_writer, EDGES])) or now.free(HOSTS)
+    host = now.victim(wanted, unreachable=True)
+    now.describe(f"{host} is unplugged, and its apps' containers are killed", _lost(host))
+    hosts.sandbox("link", host, "down")
+    proxies = _containers(hosts, host, PROXY_SERVICE)
+    for container in (*proxies, *_containers(hosts, host, SHOP, STAGING, STORE)):
+        hosts.request(host, "POST", f"/containers/{container}/kill")
+    if not now.runs_earlier_version:
+        eventually(lambda: _containers(hosts, host, PROXY_SERVICE), proxies.__eq__, pause=0.5)
+    yield
+    hosts.sandbox("link", host, "up")
+
+
+def _containers(hosts: Hosts, host: str, *prefixes: str) -> set[str]:
+    """Return the IDs of a host's running containers whose names have one of the prefixes."""
+    listed = hosts.call(host, "/containers/json") or ()
+    return {found["Id"] for found in listed if found["Names"][0][1:].startswith(prefixes)}
+
+
 _IN = "in ip saddr {peers}"
 _OUT = "out ip daddr {peers}"
 PARTITIONS = {
@@ -303,6 +331,7 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
             power_cut,
             pause,
             unplug,
+            crash_without_manager,
             partition,
         ),
         *(partition, full_disk, clock_jump, late_message, late_address, packet_loss),

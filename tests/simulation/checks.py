@@ -358,6 +358,8 @@ class Containers:
                 if task.node_id != node:
                     self._truth.report(f"{name} of {task.node_id} was started on {node}")
                 self._check_other_tasks(node, task, name)
+            case ContainerEvent.RESTARTED:
+                self._truth.report(f"{name} is of no app, and was started twice")
             case ContainerEvent.ENDED | ContainerEvent.POWER_LOST | ContainerEvent.STOPPING:
                 return
 

@@ -191,6 +191,7 @@ class Host:
         self.containers = containers or FakeHost(
             self._clock, plan, lambda task, event: witness.container_event(node, task, event)
         )
+        self.containers.assignments = lambda: self.assignments
         self._witness = witness
         self.host_network = _HostNetwork(node, self.containers, rng)
         self._report = NodeReport(

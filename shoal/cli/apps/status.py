@@ -10,6 +10,8 @@ from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
+from shoal.cli.client.command import check_manager
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
@@ -18,10 +20,20 @@ from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import NO_QUORUM, ON_ONE_NODE, Problem, ProblemKind, Severity
 from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
 from shoal.model.apps.names import service_name
-from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
+from shoal.model.errors import (
+    ClusterError,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unavailable,
+)
 from shoal.model.formats.json_names import FullJSON
 
 _AT_REST = ("running", "completed", "scheduled")
+_WITHOUT_MANAGER = (
+    "Running tasks keep running, and nodes restart most crashed containers of apps. After a"
+    " boot, a node's tasks wait until it reaches a manager that has a quorum."
+)
 
 
 class Status(FullJSON, frozen=True, kw_only=True):
@@ -46,7 +58,29 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_json_argument(parser, "print one JSON object")
     add_app_argument(parser)
-    set_action(parser, _show)
+    set_action(parser, _check_and_show, needs_manager=False)
+
+
+async def _check_and_show(client: Client, arguments: argparse.Namespace) -> int:
+    """If this node has no manager, add to the error what that means for its tasks."""
+    try:
+        await check_manager(client)
+        return await _show(client, arguments)
+    except Unavailable as error:
+        if not (lack := await _lack_of_manager(client)):
+            raise
+        raise Unavailable(f"{error}\n{lack}").with_code(error.code) from error
+
+
+async def _lack_of_manager(client: Client) -> str:
+    try:
+        state = await swarm_state(client)
+    except ClusterError:  # the node itself does not answer, which the first error says
+        return ""
+    if not state.node_id or not state.error or state.local_node_state == "error":
+        return ""
+    cause = "" if state.control_available else f"This node reaches no manager: {state.error}\n"
+    return cause + _WITHOUT_MANAGER
 
 
 async def _show(client: Client, arguments: argparse.Namespace) -> int:
@@ -74,9 +108,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
             client, apps, apps[0].name if is_named else _app_of_directory(arguments)
         )
     else:
-        print(
-            "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
-        )
+        print(f"\nWithout a quorum the state of the apps is unknown. {_WITHOUT_MANAGER}")
     if status.node_dependencies is not None:
         print_dependencies(status.node_dependencies, problems, has_apps=bool(apps))
     return int(status.down)

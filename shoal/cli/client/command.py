@@ -81,13 +81,13 @@ def run_with_client(
     async def main() -> int:
         async with connect_as_asked(arguments, uses_default=uses_default_cluster) as client:
             if needs_manager:
-                await _check_manager(client)
+                await check_manager(client)
             return await verb(client, arguments)
 
     return run_command(main)
 
 
-async def _check_manager(client: Client) -> None:
+async def check_manager(client: Client) -> None:
     """Check the manager's version. On a worker, say so if the managers refuse that node."""
     try:
         await check_version(client)

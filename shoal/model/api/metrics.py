@@ -73,9 +73,11 @@ NODE_METRICS = {
     "container_disk_written_bytes_total": _counter("Bytes written to disks.", *_CONTAINER),
     "container_threads": _gauge("Processes and threads.", *_CONTAINER),
     "container_healthy": _gauge("1 if healthy; absent without a health check.", *_CONTAINER),
-    "container_restarts_total": _counter("Restarts by `docker run --restart`.", *_CONTAINER),
+    "container_restarts_total": _counter(
+        "Restarts by `docker run --restart`, or by a node without a manager.", *_CONTAINER
+    ),
     "service_restarts_total": _counter(
-        "Tasks on this host that exited unexpectedly and will be replaced.", "service"
+        "Tasks on this host that exited unexpectedly and are replaced or restarted.", "service"
     ),
     "ingress_requests_total": _counter(
         "Requests to this host's ingress, by HTTP status.", "service", "code"

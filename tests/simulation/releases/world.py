@@ -27,6 +27,7 @@ from tests.simulation.releases.checks import (
     too_few_replicas,
     unfinished_releases,
 )
+from tests.simulation.releases.restarts import Restarts
 from tests.simulation.releases.users import APPS, Developer, behaviour
 from tests.simulation.releases.visitors import Visitors
 from tests.simulation.users import User, host_size
@@ -68,8 +69,10 @@ class ReleaseWorld(World):
         self.visitors = Visitors(self.hosts, self.managers, self._new_rng())
         self.outside = AgentApis(self.hosts, self.visitors.traefiks, self.network, self._group)
         self.canaries, self.scaling = Canaries(truth), Scaling(truth)
+        self.restarts = Restarts(truth)
         general = (LeaderWrites(truth), TaskStates(truth), UniqueResources(truth))
         checks = (*general, self._connection_draining, self.canaries, self.scaling)
+        checks = (*checks, self.restarts)
         truth.checks = [check.check for check in checks]
 
     @override
@@ -85,6 +88,7 @@ class ReleaseWorld(World):
     @override
     def container_event(self, node, task, event) -> None:
         self._connection_draining.container_event(node, task, event)
+        self.restarts.container_event(node, task, event)
 
     @override
     def received(self, node, assignments) -> None:

@@ -84,13 +84,14 @@ class RenameWorld(ReleaseWorld):
     @override
     def container_event(self, node, task, event) -> None:
         self.truth.say(f"{node}: container of {task} {event}")
+        self.restarts.container_event(node, task, event)
         writers = [
             container.task.name
             for container in self.hosts[node].containers.containers.values()
             for mount in container.task.container.mounts
             if container.runs and mount.source == f"{APP}_data"
         ]
-        if event is ContainerEvent.STARTED and len(writers) > 1:
+        if event in (ContainerEvent.STARTED, ContainerEvent.RESTARTED) and len(writers) > 1:
             self.truth.report(f"{' and '.join(writers)} write to one volume on {node}")
 
 

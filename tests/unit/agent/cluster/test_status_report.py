@@ -134,3 +134,20 @@ async def test_prepared_task_is_reported_at_once_if_it_may_not_start(tmp_path, d
         running.cancel()
     assert not due[TaskState.PREPARING]
     assert due[TaskState.READY] is is_due
+
+
+@pytest.mark.parametrize(
+    ("opens_at", "stores_at", "is_stored"), [(1, 2, True), (4.5, 7, True), (4.5, 8, False)]
+)
+async def test_new_session_gets_time_to_store_an_exit(opens_at, stores_at, is_stored):
+    reports, loop = Reports(), asyncio.get_running_loop()
+    reports.put(TaskID("t"), TaskStatus(state=TaskState.RUNNING))
+
+    def open_session():
+        reports.begin_session()
+        reports.wake = Mock()
+        reports.take()
+
+    loop.call_later(opens_at, open_session)
+    loop.call_later(stores_at, reports.acknowledge, 1)
+    assert await reports.wait_until_stored(TaskID("t"), 5) is is_stored

@@ -101,6 +101,7 @@ class Bench:
     def __init__(self, path: Path) -> None:
         self.process = Process()
         self.restarts = RestartCounts()
+        self.has_manager = True
         self.execs = None  # the task has no hooks
         self.volumes = None  # and no mounts
         self.registry = Registry(random.Random(1))
@@ -128,6 +129,7 @@ class Bench:
             TASK,
             assignments=Assignments,
             slow_starts=SlowStarts(),
+            has_manager=lambda: self.has_manager,
         )
 
 

@@ -40,3 +40,9 @@ def test_taken_addresses_are_not_allocated() -> None:
 
 def test_mac_address_is_derived_from_the_ip_address() -> None:
     assert mac_of("172.29.0.2") == "02:42:ac:1d:00:02"
+
+
+def test_avoided_address_is_allocated_last() -> None:
+    pool, kept = AddressPool(IPv4Network("10.0.0.0/29")), [IPv4Address("10.0.0.2")]
+    given = [str(pool.allocate(name, preferred=kept, avoided=kept)) for name in "abcde"]
+    assert given == ["10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.2"]
