@@ -32,6 +32,7 @@ from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
 from shoal.model.apps.data_upgrades import DataUpgrades
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
@@ -171,6 +172,7 @@ KINDS = (
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(FirstStarts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(VersionBackups, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),

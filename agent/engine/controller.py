@@ -174,7 +174,11 @@ class EngineController:
             await self._check_owners(container)
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
-                if await ports.is_over(container, self.state().addresses):
+                addresses, is_slow = (
+                    self.state().addresses,
+                    self._latest_task().may_start_slowly,
+                )
+                if await ports.is_over(container, addresses, may_start_slowly=is_slow):
                     self._slow_starts.forget(self._task)
                     return
                 report_delay(ports.reason)

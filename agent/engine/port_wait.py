@@ -1,7 +1,8 @@
 """Delays ingress traffic to a starting task until its ports accept connections.
 
 The wait never stops a container: it reports its reason, and the deploy or the update decides.
-Outside an update there is no version to roll back to, so the task runs anyway after a timeout.
+Outside an update there is no version to roll back to, so the task runs anyway after a timeout,
+unless it may be importing or migrating data.
 """
 
 import asyncio
@@ -62,7 +63,9 @@ class PortWait:
             min(max(age * _PAUSE_PER_AGE, self._shortest_pause), _LONGEST_PAUSE)
         )
 
-    async def is_over(self, container: Container, addresses: Sequence[str]) -> bool:
+    async def is_over(
+        self, container: Container, addresses: Sequence[str], *, may_start_slowly: bool = False
+    ) -> bool:
         """Check the ports once; return whether the wait is over.
 
         The container must be running, and healthy if it has a check. `addresses` are the task's
@@ -94,18 +97,23 @@ class PortWait:
         port, cause, named = _diagnosis(sorted(closed), listeners)
         message = closed_port_message(port, cause, named[:_MAX_NAMED])
         self.reason = message if age >= _SILENT_SECONDS else ""
-        if not self._gives_up(cause, age, in_update=routed.in_update, is_checked=is_checked):
+        is_late = age >= _LIMITS[cause] and not may_start_slowly
+        if not self._gives_up(
+            cause, is_late=is_late, in_update=routed.in_update, is_checked=is_checked
+        ):
             return False
         _log.warning("task runs with a closed port", container=container.id, reason=message)
         return True
 
-    def _gives_up(self, cause: Why, age: float, *, in_update: bool, is_checked: bool) -> bool:
+    def _gives_up(
+        self, cause: Why, *, is_late: bool, in_update: bool, is_checked: bool
+    ) -> bool:
         """Whether to stop waiting for a closed port and let the task run anyway."""
         if in_update and cause is Why.OTHER_ADDRESS:
             return False
         if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:
             return True
-        return not in_update and age >= _LIMITS[cause]
+        return is_late and not in_update
 
 
 def _diagnosis(

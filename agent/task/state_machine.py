@@ -24,7 +24,7 @@ from agent.runtime.task_controller import ContainerState
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState, is_terminal
-from shoal.model.stored_causes import Why, parse_cause
+from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
 
 
 class Step(StrEnum):
@@ -143,7 +143,7 @@ def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
         return status
     kind = parse_cause(reason).kind
     if parse_cause(status.message).kind is Why.WILL_RETRY:
-        if kind is not Why.UNHEALTHY:
+        if kind not in (Why.UNHEALTHY, Why.SLOW_START, *CLOSED_PORTS):
             return status
         status = replace(status, message=status.state.api_name)  # the retry has succeeded
     if parse_cause(status.err).kind is Why.UNHEALTHY and kind is Why.CHECK_FAILED:

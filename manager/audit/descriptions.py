@@ -30,6 +30,7 @@ from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
@@ -120,7 +121,7 @@ _NOT_LOGGED = (
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
     ScheduledUpdates,
-    *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers),
+    *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers, FirstStarts),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

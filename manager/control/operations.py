@@ -82,6 +82,7 @@ class Operations:
         self.read_traffic = tools.read_traffic
         self.probe_service = tools.probe_service
         self._checks = tools.checks
+        self.clock = clock
         self.clock_reports = ClockReports()
         self.audit = StoredLog(store, me, clock)
         self.writer = writer = StoreWriter(

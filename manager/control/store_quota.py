@@ -20,6 +20,7 @@ from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
@@ -66,6 +67,7 @@ _KINDS: dict[type[StoredObject], str] = {
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
+    FirstStarts,
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

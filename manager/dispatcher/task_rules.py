@@ -9,6 +9,7 @@ from manager.lifecycle.first_starts import may_start_slowly
 from manager.lifecycle.local_restarts import local_restarts
 from manager.lifecycle.unhealthy_tasks import is_spared
 from manager.view import View
+from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.unhealthy_members import UnhealthyMember
@@ -16,8 +17,9 @@ from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.changes import Event
 from shoal.model.defaults import restart_rule
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.volumes.locations import AnonymousVolumes
 
 
 class TaskRules:
@@ -28,7 +30,9 @@ class TaskRules:
 
     def note(self, events: Iterable[Event], view: View) -> list[NodeID]:
         """Return the nodes for whose tasks the events may have changed a rule."""
-        apps = {app for event in events for app in _affected_apps(event) if app in self._apps}
+        apps = {
+            app for event in events for app in _affected_apps(event, view) if app in self._apps
+        }
         for app in apps:
             del self._apps[app]
         services = (service for app in apps for service in view.services_of_app(app))
@@ -52,8 +56,8 @@ class TaskRules:
         app = self._facts(view, app_of(task.service_spec.labels))
         rules = {
             "is_spared": is_spared(view, task, app),
-            "may_start_slowly": app.is_deployed and may_start_slowly(view, task),
             "local_restarts": local_restarts(view, task, app),
+            "may_start_slowly": may_start_slowly(view, task, app),
         }
         return replace(assigned, **rules) if any(rules.values()) else assigned
 
@@ -65,7 +69,7 @@ class TaskRules:
         return self._apps[app]
 
 
-def _affected_apps(event: Event) -> Iterable[str]:
+def _affected_apps(event: Event, view: View) -> Iterable[str]:
     before, after = event.before, event.after
     match event.object:
         case Service():
@@ -74,7 +78,10 @@ def _affected_apps(event: Event) -> Iterable[str]:
             return () if is_same else [app_of(spec.labels) for spec in specs]
         case AppVersion() | AppOrigin() if before is None or after is None:
             return (event.object.id.split("/")[1],)
-        case SpecJournal():
+        case AnonymousVolumes() if before is None or after is None:
+            service = view.service(ServiceID(event.object.id.partition("/")[2]))
+            return (app_of(service.spec.labels),) if service is not None else ()
+        case SpecJournal() | FirstStarts():
             return (event.object.id.split("/")[1],)
         case Task() as task if task.ended and restart_rule(task.service_spec).max_attempts:
             return (app_of(task.service_spec.labels),)  # it counts as an attempt, or no longer

@@ -8,3 +8,7 @@ from shoal.model.volumes.data_mounts import data_mounts
 def has_data(view: View, service: Service) -> bool:
     """Whether the service writes to a volume or host path that its next task gets too."""
     return bool(data_mounts(service.spec)) or adopted_volumes(view, service) is not None
+
+
+def app_has_data(view: View, app: str) -> bool:
+    return any(has_data(view, service) for service in view.services_of_app(app))

@@ -51,7 +51,7 @@ def decide(view: View, now: datetime, ids: IdSource) -> Decision:
 
 
 def must_wait(view: View, app: str) -> bool:
-    return bool(why_busy(view, app)) or is_updating(view, app)
+    return bool(why_busy(view, app, is_scheduled=True)) or is_updating(view, app)
 
 
 def ended(

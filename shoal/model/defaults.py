@@ -236,6 +236,11 @@ def grace_periods_to_stop(*, has_hooks: bool) -> float:
     return DRAIN_FRACTION + (2 if has_hooks else 1)
 
 
+def image_content(spec: ServiceSpec) -> str:
+    """Return the digest of a service's image, or its name if it is not pinned."""
+    return image_of(spec).rpartition("@")[2]
+
+
 def image_of(spec: ServiceSpec) -> str:
     """Return the image of a service, as its spec names it."""
     container = spec.task_template.container_spec

@@ -181,7 +181,7 @@ class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
 
     Attributes:
         old: the tasks that had exited before, and `stop_seconds` the others' time to stop.
-        crashes: the tasks that have exited since, each with its slot.
+        crashes: the tasks that have exited since, each with its slot if the exit counts.
         suspect: the last of those, or else a task that is not running yet.
         progress_at: None while the timeout is paused.
         ready: the most tasks that were ready, and `seen` checksums of the others' states.

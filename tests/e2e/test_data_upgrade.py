@@ -158,7 +158,8 @@ def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
     content = shop.create(17)
     without_network = "pg_isready -h 127.0.0.1 && ! test -e /sys/class/net/eth0"
     shop.declare(18, healthcheck={"test": without_network, "interval": "1s"})
-    assert "shoal rollback shop 1 --with-data" in shop.shoal(*UPGRADE, status=1)
+    failure = shop.shoal(*UPGRADE, "--timeout", "30s", status=1)  # it may be migrating
+    assert "shoal rollback shop 1 --with-data" in failure
     assert "postgres:18" in shop.cluster.docker("m1", "service", "ls")
     shop.shoal(*BACK)
     assert (shop.major, shop.content) == (17, content)

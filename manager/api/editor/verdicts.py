@@ -11,6 +11,7 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.check_events import send_check
+from manager.apps.rollout.slow_starts import SlowStartWatch
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import cause_of, look_at, new_watch
 from manager.apps.status.app import service_status
@@ -120,6 +121,7 @@ class VerdictHandlers:
         """Wait for the rollout of this spec; return why it failed, or ""."""
         view, clock = self._view, self._backend.clock
         watch, limit = new_watch(view, wanted, clock.now()), timedelta(seconds=timeout)
+        slow_starts = SlowStartWatch(view)
         with view.woken_by(Service, Task) as changed:
             while True:
                 changed.clear()
@@ -134,6 +136,8 @@ class VerdictHandlers:
                     return ""
                 if watch.trouble is not None:
                     return watch.trouble.message
+                if overdue := slow_starts.overdue(service, timeout, alarm.now):
+                    return f"{overdue.message}. {overdue.outcome}"
                 count = f"{tasks.ready}/{tasks.desired}"
                 display.update(
                     Progress(

@@ -60,6 +60,7 @@ from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.data_locks import check_no_swap, check_unlocked
 from manager.keyed_kinds import PLAN_INPUTS, records_of
+from manager.orchestration.orchestrator.first_start_records import entering
 from manager.store.codec import encode_object
 from manager.store.keyed_changes import insert
 from manager.view import View
@@ -384,6 +385,7 @@ class Deployer:
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted = replace(wanted, timeout=patience)
             changes += recording(self._operations, wanted, plan.work, is_new_version=is_new)
+            changes += entering(self._memory, target.app.name, plan.first_starts, now)
             changes += target.intent.swap.change(self._memory) if target.intent.swap else ()
         if is_all and target.is_manual_edit:
             edits = (step.spec_change for step in plan.services)

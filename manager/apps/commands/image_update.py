@@ -47,7 +47,7 @@ async def update_intent(
     """Return the intent, which has no services if there is nothing to update."""
     await operations.barrier.wait()
     view = await asyncio.to_thread(tables_of, operations.memory.objects())
-    if why := why_busy(view, app):
+    if why := why_busy(view, app, is_scheduled=is_scheduled):
         raise Conflict(why)
     await require_new_managers(view, ask_agent, Capability.IMAGE_UPDATES)
 

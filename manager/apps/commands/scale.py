@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollout.slow_starts import SlowStartWatch
 from manager.apps.rollout.wording import failure_of, progress_of, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import look_at, new_watch
@@ -45,6 +46,7 @@ class ScaleWatch:
         self._watches: dict[tuple[str, int], Watch] = {}
         self._ended: dict[str, Progress] = {}
         self._failures: list[ServiceFailure] = []
+        self._slow_starts = SlowStartWatch(self._memory)
 
     async def run(self, send: Send) -> None:
         """Send the plan's notices, progress events, and the verdict."""
@@ -87,6 +89,9 @@ class ScaleWatch:
             stands = f"{counts.running} of {counts.desired} tasks running"
             outcome = f"{name} keeps its new replicas: {stands}"
             return self._failed(name, watch.trouble, outcome)
+        if overdue := self._slow_starts.overdue(service, self._timeout.total_seconds(), now):
+            self._failures.append(overdue)
+            return progress_of(name, Phase.FAILED, "Error", overdue.message)
         return progress_of(name, Phase.WATCHING, "Scaling", task_detail(tasks, service))
 
     def _failed(self, name: str, trouble: Trouble, outcome: str) -> Progress:

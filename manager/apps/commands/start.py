@@ -13,6 +13,7 @@ from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.service_writer import StartWriter
 from manager.apps.rollout.shell import Shell
+from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
 from manager.apps.rollout.states import Rollout, States
 from manager.apps.rollout.wording import progress_of
 from manager.apps.specs.service_specs import with_force_update
@@ -23,7 +24,7 @@ from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.model.api.apps import DeployEvent, Progress, Verdict
+from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import is_job
@@ -60,6 +61,9 @@ class Start:
         rollout = Rollout(steps=steps, groups=groups, timeout=timeout, began_at=clock.now())
         states = States(services=dict.fromkeys(steps, StepState()), timers=timers)
         self._shell = Shell(view, clock, writer, rollout, states)
+        self._clock = clock
+        self._slow_starts = SlowStartWatch(view)
+        self._overdue: tuple[ServiceFailure, ...] = ()
         self._verb = "restart" if restarts else "start"
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app
 
@@ -90,12 +94,16 @@ class Start:
         await send(DeployEvent(verdict=self._verdict(error)))
 
     async def _advance(self, lines: ProgressLines) -> bool:
-        """Advance each service by one step. Return whether all have succeeded or failed."""
+        """Advance each service by one step. Return whether the request ends."""
         await self._operations.barrier.wait()
         await self._shell.advance()
         states = self._shell.states
         await lines.show(_progress(self._steps[name], s) for name, s in states.services.items())
-        return states.is_done
+        watched = (name for name, s in states.services.items() if s.phase is Phase.WATCHING)
+        services = filter(None, map(self._memory.service_named, watched))
+        timeout = self._shell.rollout.timeout.total_seconds()
+        self._overdue = self._slow_starts.all_overdue(services, timeout, self._clock.now())
+        return states.is_done or bool(self._overdue)
 
     def _verdict(self, error: str) -> Verdict:
         states = {
@@ -113,6 +121,8 @@ class Start:
                 n for n, s in states.items() if s.phase is Phase.FAILED and not s.failure
             ]:
                 error += f"; skipped because of that: {first_names(skipped, _NAMED)}"
+        if self._overdue and not error:
+            error = f"{not_ready(self._overdue)}; run `shoal app start {self._app}` to wait on"
         summary = f"{self._verb.capitalize()}ed {self._subject}"
         if error:
             summary = f"the {self._verb} of {self._subject} has failed: {error}"
@@ -124,7 +134,7 @@ class Start:
             changed=changed,
             summary=summary,
             status=app_status(self._memory, self._app, self._operations.me),
-            failures=failures,
+            failures=(*failures, *self._overdue),
         )
 
 

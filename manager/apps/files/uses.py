@@ -4,7 +4,7 @@ Each service and resource gets an extra key that lists its references. Loading t
 carries that key through `extends`, `include` and override files like any other.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -84,6 +84,14 @@ class UseFinder:
         if (found := self._of_project(source)) is None:
             return Uses(at_deploy=frozenset(source.project.variables.stored))
         return found.get(short_name(spec), Uses())
+
+    def names_deploy_key(
+        self, source: ServiceSource, spec: ServiceSpec, keys: Collection[str]
+    ) -> bool:
+        """Whether a service's section `deploy` has one of the keys."""
+        texts = written.texts.values() if (written := source.project.written) else ()
+        may_name = any(key in text for text in texts for key in keys)
+        return may_name and not self.of(source, spec).deploy_keys.isdisjoint(keys)
 
     def can_read(self, source: ServiceSource) -> bool:
         return self._of_project(source) is not None

@@ -12,6 +12,7 @@ from manager.apps.records.rejected_images import has_failed, rejected_images, un
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import FollowedTag
+from manager.lifecycle.first_starts import has_slow_start
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
@@ -21,7 +22,7 @@ from shoal.model.spec.service import ServiceSpec
 
 def check_update(view: View, update: UpdateImages) -> None:
     """Refuse an update that another command has overtaken since its images were looked up."""
-    if why := why_busy(view, update.app.name):
+    if why := why_busy(view, update.app.name, is_scheduled=update.is_scheduled):
         raise Conflict(why)
     if update.is_scheduled and is_updating(view, update.app.name):
         raise Conflict(f"a service of {update.app.name} is being updated")
@@ -82,7 +83,7 @@ class UpdateChoice:
         for name in filter(self._chosen.__contains__, self._waits):
             (running,) = named(self._view, [self._services[name].spec])
             image = image_of(pinned.get(name, running))
-            if image == image_of(running) and not self._runs_rejected_image(name):
+            if image == image_of(running) and not self._is_unfinished(name):
                 continue
             failed = (job for job in self._jobs(name) if job not in specs)
             if self._is_scheduled and (
@@ -97,6 +98,7 @@ class UpdateChoice:
         return UpdateImages(
             app=AppSpec(name=self._app, services=services, notices=notices),
             based_on={name: self._services[name].spec for name in services},
+            ends_deploy=True,  # `check_update` decides which rollout it may take over
             is_scheduled=self._is_scheduled,
             checked=frozenset(self._chosen),
             skipped=frozenset(skipped),
@@ -117,6 +119,11 @@ class UpdateChoice:
                 spec = specs.get(name) or named(view, [service.spec])[0]
                 services[name] = AppService(spec=spec, depends_on=own)
         return services
+
+    def _is_unfinished(self, name: str) -> bool:
+        """Whether the update must watch a service although its image stays."""
+        is_awaited = not self._is_scheduled and has_slow_start(self._view, [name])
+        return is_awaited or self._runs_rejected_image(name)
 
     def _runs_rejected_image(self, name: str) -> bool:
         """Whether an earlier update has left it broken, as a failed job or a paused update."""

@@ -17,9 +17,8 @@ from shoal.model.backup import SCHEDULED
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Update
 from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage, rollback_command
-from shoal.model.defaults import image_of
+from shoal.model.defaults import image_content, image_of
 from shoal.model.errors import FailedPrecondition
-from shoal.model.spec.service import ServiceSpec
 from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.data_mounts import data_mounts
 
@@ -69,7 +68,7 @@ def _check_restored_images(target: Target) -> None:
     """A rollback keeps the stored variables, and these may name another release's image."""
     for name in sorted(target.new_images) if target.restores else ():
         own, other = target.intent.app.services[name].spec, target.app.services[name].spec
-        if _content(own) != _content(other):
+        if image_content(own) != image_content(other):
             old, new = (image_of(spec).partition("@")[0] for spec in (own, other))
             raise FailedPrecondition(
                 f"a rollback keeps the stored variables, so service {short_name(own)} would run"
@@ -99,14 +98,9 @@ def _changes_image(view: View, app: str, step: ServiceStep) -> bool:
     """A new service, such as a renamed one, counts if it brings a new image to present data."""
     old, new = step.spec_change
     if old is not None or new is None:
-        return bool(old and new and _content(old) != _content(new))
+        return bool(old and new and image_content(old) != image_content(new))
     data, present = set(step.new_storage), (s.spec for s in view.services_of_app(app))
     images = {
-        _content(spec) for spec in present if data.intersection(data_mounts(spec).values())
+        image_content(spec) for spec in present if data.intersection(data_mounts(spec).values())
     }
-    return bool(images) and _content(new) not in images
-
-
-def _content(spec: ServiceSpec) -> str:
-    """Return the image's digest, or its name if it is not pinned."""
-    return image_of(spec).rpartition("@")[2]
+    return bool(images) and image_content(new) not in images

@@ -3,7 +3,7 @@
 The checks are those of the Engine API. Nothing here awaits or writes.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
 from functools import cached_property
@@ -54,6 +54,7 @@ from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import View, is_stopped
+from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.member_groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
@@ -111,6 +112,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         placement_changes: the part of `version_changes` that the scheduler reads.
         held: the services whose canaries wait for `shoal promote`.
         work: what the rollout waits for before it writes a service.
+        first_starts: the services whose next tasks may import or migrate data.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -127,6 +129,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     risks: tuple[RiskyChange, ...] = ()
     held: frozenset[str] = frozenset()
     work: DataWork | None = None
+    first_starts: Mapping[str, FirstStart] = {}
 
     @property
     def notices_of_rollout(self) -> tuple[str, ...]:

@@ -49,10 +49,7 @@ def replaced_at_once(
 
     def names_order(spec: ServiceSpec) -> bool:
         """Only the files tell a user's settings from the same defaults."""
-        written = (source := sources.of(spec)).project.written
-        texts = written.texts.values() if written else ()
-        may_name = any(key in text for text in texts for key in _ORDER_KEYS)
-        return may_name and not finder.of(source, spec).deploy_keys.isdisjoint(_ORDER_KEYS)
+        return finder.names_deploy_key(sources.of(spec), spec, _ORDER_KEYS)
 
     members = {name for g in groups_of_app(view, app) for name in certain_members(g, specs)}
     room, unordered = _Room(view, now), dict[str, list[Task]]()

@@ -15,6 +15,7 @@ from manager.apps.rollout.data_results import data_lines
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.results import stopped
+from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
 from manager.apps.rollout.wording import progress_of, task_detail
 from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
@@ -42,7 +43,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.api.apps import DeployEvent, Progress, Verdict
+from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.canary.records import Canary, CanaryMode
@@ -53,6 +54,7 @@ from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult,
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
 _SEED_STATE_SECONDS = 5.0
+_STARTING = (Phase.CANARY, Phase.WATCHING)
 
 
 class Follower:
@@ -87,6 +89,8 @@ class Follower:
         self._seen = self._stored()
         self._sent: set[Progress | str] = set()
         self._check: RolloutCheck | None = None
+        self._slow_starts = SlowStartWatch(self._memory)
+        self._overdue: tuple[ServiceFailure, ...] = ()
         self.email = ""
         self.has_work = True
         self.volumes: VolumeRows | None = None
@@ -208,7 +212,25 @@ class Follower:
         if is_held:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
-        return rollout.result
+        return rollout.result or await self._follow_slow_starts(rollout, send)
+
+    async def _follow_slow_starts(
+        self, rollout: AppRollout, send: Send
+    ) -> RolloutResult | None:
+        """Show the output of slow tasks. Return a result if the request waits no longer."""
+        watched = (n for n, step in rollout.services.items() if step.now.phase in _STARTING)
+        services = list(filter(None, map(self._memory.service_named, watched)))
+        slow, now = self._slow_starts, self._operations.clock.now()
+        self._overdue = slow.all_overdue(services, rollout.timeout, now)
+        if not self._overdue:
+            await slow.show_output(services, self._ask_agent, send)
+            return None
+        summary = (
+            f"the deploy of {self._app} has not finished: {not_ready(self._overdue)}."
+            " The rollout waits in the cluster, and goes on by itself:"
+            f" see `shoal ps {self._app}`"
+        )
+        return RolloutResult(succeeded=False, summary=summary)
 
     def _left_out_by(self, rollout: AppRollout) -> str:
         """Return a service without a result that another deploy of this version skips."""
@@ -280,12 +302,13 @@ class Follower:
     def _verdict(self, result: RolloutResult) -> Verdict:
         seen, view = self._seen, self._memory
         canaries = canaries_of(view, self._app, seen.uid) if seen is not None else ()
+        failed = (step.now.failure for step in self._steps().values() if step.now.failure)
         return Verdict(
             succeeded=result.succeeded,
             changed=seen is None or seen.changed,
             summary=result.summary,
             status=app_status(self._memory, self._app, self._operations.me),
-            failures=tuple(s.now.failure for s in self._steps().values() if s.now.failure),
+            failures=(*failed, *self._overdue),
             known_domains=seen.known_domains if seen is not None else (),
             canaries=tuple(
                 canary_status(view, canary, service, with_key=may_preview(current_caller()))

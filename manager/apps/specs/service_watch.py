@@ -12,6 +12,8 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from manager.apps.specs.alarm import Alarm
+from manager.lifecycle.early_exits import awaits_import, counted_exits
+from manager.lifecycle.first_starts import is_starting_slowly
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
@@ -40,7 +42,7 @@ from manager.view import View, creation_order
 from manager.volume_writers import grace_period_end
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
-from shoal.model.ids import NetworkID
+from shoal.model.ids import NetworkID, TaskID
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import Phase, VolumeRecord
@@ -108,7 +110,7 @@ def look_at(
     tasks, now = readiness_of(view, service), alarm.now
     known = {*watch.old, *(task for task, _ in watch.crashes)}
     if crashed := [task for task in tasks.crashed if task.id not in known]:
-        crashes = (*watch.crashes, *((task.id, str(slot_key_of(task))) for task in crashed))
+        crashes = _with_crashes(view, service, watch, crashed)
         watch = replace(
             watch, crashes=crashes, suspect=blaming(view, crashed[-1]), ready_at=None
         )
@@ -130,7 +132,7 @@ def look_at(
             and lacks_room(blocked)
             and (room_is_coming or awaits_candidate(view, blocked))
         )
-        or (not timeout and _is_excused(view, tasks, watch, alarm))
+        or (not timeout and _is_excused(view, service, tasks, watch, alarm))
     )
     since = None if is_paused else min(watch.progress_at or now, now)
     watch = _with_progress(view, tasks, replace(watch, progress_at=since), alarm, timeout)
@@ -171,6 +173,16 @@ def node_faults(view: View, look: Look) -> dict[str, str]:
         for task in look.tasks.retried
         if task.id not in look.watch.old and task.node_id and (node := view.node(task.node_id))
     }
+
+
+def _with_crashes(
+    view: View, service: Service, watch: Watch, crashed: Sequence[Task]
+) -> tuple[tuple[TaskID, str], ...]:
+    """Add exits to a watch. One that does not count has no slot, and goes with its task."""
+    counted = {task.id for task in counted_exits(view, service, crashed)}
+    kept = ((task, slot) for task, slot in watch.crashes if slot or view.task(task))
+    added = ((t.id, str(slot_key_of(t)) if t.id in counted else "") for t in crashed)
+    return (*kept, *added)
 
 
 def _is_settled(
@@ -231,7 +243,7 @@ def _failure(view: View, service: Service, tasks: Readiness, watch: Watch) -> Tr
         return cause_of(view, service, watch, tasks.coming)
     if tasks.given_up:
         return blaming(view, tasks.given_up[0])
-    ends = Counter(slot for _, slot in watch.crashes)
+    ends = Counter(slot for _, slot in watch.crashes if slot)
     for identity, slot in reversed(watch.crashes):
         if ends[slot] >= CRASHES and (task := view.task(identity)):
             return blaming(view, task, f"{trouble_of(task)} ({ends[slot]} times)")
@@ -278,8 +290,15 @@ def _stall(
     )
 
 
-def _is_excused(view: View, tasks: Readiness, watch: Watch, alarm: Alarm) -> bool:
-    """Whether the tasks wait for something that has a limit of its own."""
+def _is_excused(
+    view: View, service: Service, tasks: Readiness, watch: Watch, alarm: Alarm
+) -> bool:
+    """Whether the tasks wait for something that has a limit of its own, or must have none."""
+    if not update_rule(service.spec).strict and (
+        any(is_starting_slowly(view, task) for task in tasks.coming)
+        or (watch.crashes and awaits_import(view, service))
+    ):
+        return True
     if tasks.lacks_nodes:
         return bool(view.all_keyed(NodeShutdown))  # the node returns, or counts as lost
     if any(not alarm.reached(grace_period_end(view, task)) for task in tasks.coming):
@@ -324,6 +343,8 @@ def awaits_candidate(view: View, task: Task) -> bool:
 
 
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
+    if is_starting_slowly(view, blocked):  # only a user's deadline gets here
+        return update_rule(service.spec).deadline
     if (port := parse_cause(blocked.status.err).kind) in CLOSED_PORTS:
         return PORT_WAITS.get(port, update_rule(service.spec).deadline)
     if blocked.status.state > TaskState.PENDING:

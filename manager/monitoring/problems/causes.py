@@ -67,7 +67,7 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     """Return why a task fails (`failures` times in a row), or None if it is only slow."""
     error, stored = task.status.err, parse_cause(task.status.err)
     is_failing = output.is_failing and not task.ended
-    if is_failing or stored.kind in (*HEALTH_FAILURES, Why.CHECK_FAILED):
+    if is_failing or stored.kind in (*HEALTH_FAILURES, Why.CHECK_FAILED, Why.SLOW_START):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
     may_be_starting = stored.kind in (Why.NOT_LISTENING, Why.OTHER_PORT)

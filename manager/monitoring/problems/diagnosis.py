@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Sequence
 
+from manager.lifecycle.first_starts import is_starting_slowly
 from manager.monitoring.problems import (
     cluster,
     definition_backups,
@@ -25,6 +26,7 @@ from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.earlier_state import earlier_state, nodes_ahead
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
+from manager.monitoring.problems.first_starts import slow_canaries, with_ways_on_and_back
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.host_reports import reported_problems
@@ -96,10 +98,11 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *reboot_problems(view, facts.now),
         *volumes.left_behind(view, facts),
         *data_outside_volumes(view, facts),
-        *(service_problem(view, group, facts) for group in by_id.values()),
+        *(_of_service(view, group, facts) for group in by_id.values()),
         *killed_processes(view, facts, troubled),
         *partial_updates(view, facts, troubled),
         *canary_problems(view, facts, troubled),
+        *slow_canaries(view, facts),
         *services_at_max(view, facts, troubled),
         *crowded_services(view, facts, troubled),
         *blocked_cron_jobs(view, facts.now, troubled),
@@ -121,6 +124,13 @@ def _absent_nodes(view: View) -> tuple[list[Node], list[Node], list[Node]]:
     planned = [node for node in others if is_shutting_down(view, node.id)]
     lost = [node for node in others if is_lost(node) and not is_shutting_down(view, node.id)]
     return ahead, planned, lost
+
+
+def _of_service(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
+    problem, task = service_problem(view, troubles, facts), troubles[0].task
+    if task is not None and is_starting_slowly(view, task):
+        return with_ways_on_and_back(view, problem, task, facts)
+    return problem
 
 
 def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:

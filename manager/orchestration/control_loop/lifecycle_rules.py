@@ -1,4 +1,4 @@
-"""Wake rules for stopped services, one-off tasks and canaries.
+"""Wake rules for stopped services, one-off tasks, canaries and first starts.
 
 Whoever writes a stop record or a new number of replicas also writes its service, which wakes
 the other deciders.
@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
+from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.records import ServiceScale
@@ -15,6 +16,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
 from shoal.model.rollouts import AppRollout
+from shoal.model.volume_backups import AppRestore
 
 
 def stopped_services(view: View) -> Iterable[str]:
@@ -65,6 +67,24 @@ def canary(event: Event, view: View) -> Iterable[str]:
         case _:
             return ()
     return [record.service_id for record in view.all_keyed(Canary) if record.app == app]
+
+
+def starting_apps(view: View) -> Iterable[str]:
+    records = (*view.all_keyed(FirstStarts), *view.all_keyed(AppRestore))
+    return sorted({record.id.partition("/")[2] for record in records})
+
+
+@on_change_of(FirstStarts, AppRestore, AppRollout, Service, Task, Node)
+def first_start(event: Event, view: View) -> Iterable[str]:
+    """Wake an app that has first starts or a restore, when something in it changes."""
+    match event.object:
+        case Service(spec=spec) | Task(service_spec=spec):
+            app = app_of(spec.labels)
+        case Node():
+            return starting_apps(view)
+        case record:
+            return (record.id.partition("/")[2],)
+    return (app,) if view.keyed(FirstStarts, app) or view.keyed(AppRestore, app) else ()
 
 
 def _service_id(stored: object) -> str:

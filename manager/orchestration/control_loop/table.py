@@ -43,6 +43,7 @@ from manager.orchestration.orchestrator import (
     canary_ends,
     constraint_enforcer,
     cron_jobs,
+    first_start_records,
     global_mode,
     image_first,
     job_modes,
@@ -201,6 +202,12 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "spec journals", journal_rules.journal, journal_rules.all_journals, spec_journal.decide
+    ),
+    Row(
+        "first starts",
+        lifecycle_rules.first_start,
+        lifecycle_rules.starting_apps,
+        first_start_records.decide,
     ),
     Row(
         "image first",

@@ -145,7 +145,7 @@ def trouble_of(task: Task) -> str:
     if task.status.state is TaskState.COMPLETE:
         return 'exited with status 0, but must keep running unless it has restart: "no"'
     cause = parse_cause(task.status.err)
-    if cause.kind in HEALTH_FAILURES:
+    if cause.kind in (*HEALTH_FAILURES, Why.SLOW_START):
         return "its health check fails"
     if cause.kind is Why.UNKNOWN_RUN_OPTION:
         return f"Shoal on its node is too old for shoal.run.{cause.subject}: upgrade it"

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
 from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import SlotKey, awaits_reboot, slot_key_of
@@ -102,10 +103,17 @@ class SlotMonitor:
             if task.status.state is TaskState.RUNNING:
                 return self._now, False
             if self._now >= self._due(slot) and (
-                self._rule.strict or not _awaits_health_check(task)
+                self._rule.strict or not self._may_take_longer(task)
             ):
                 return self._now, True
         return settled, False
+
+    def _may_take_longer(self, task: Task) -> bool:
+        return (
+            _awaits_health_check(task)
+            or is_starting_slowly(self._view, task)
+            or awaits_slow_owner(self._view, task)
+        )
 
     def _exit_time(self, task: Task, started: datetime) -> datetime:
         """Return when a task exited. Its node's clock counts only if no leader was watching.

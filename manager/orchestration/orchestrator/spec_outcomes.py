@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+from manager.lifecycle.early_exits import counted_exits
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
     IN_PROGRESS,
@@ -40,7 +41,7 @@ def shown_outcome(
     proven_at = None if is_scheduled else _proven_at(service, tasks, now)
     if proven_at is not None and proven_at <= now:
         return Outcome.WORKED, None
-    if keeps_failing(tasks):
+    if _keeps_failing(view, service, tasks):
         return Outcome.FAILED, proven_at
     if is_scheduled:
         return _without_tasks(view, service, working), None
@@ -48,8 +49,10 @@ def shown_outcome(
     return Outcome.READY if is_first else Outcome.TRYING, proven_at
 
 
-def keeps_failing(tasks: Readiness) -> bool:
-    return bool(tasks.given_up) or (len(tasks.crashed) >= CRASHES and not tasks.is_ready)
+def _keeps_failing(view: View, service: Service, tasks: Readiness) -> bool:
+    if tasks.given_up:
+        return True
+    return not tasks.is_ready and len(counted_exits(view, service, tasks.crashed)) >= CRASHES
 
 
 def _without_tasks(view: View, service: Service, working: ServiceSpec | None) -> Outcome:

@@ -43,7 +43,7 @@ class Start:
     def route(self, *sockets: socket.socket, **more: Any) -> None:
         self.routed = RoutedPorts(ports=tuple(s.getsockname()[1] for s in sockets), **more)
 
-    async def is_over(self, age: float) -> bool:
+    async def is_over(self, age: float, **rules: bool) -> bool:
         self.age = age
         container = SimpleNamespace(
             id="web",
@@ -51,7 +51,7 @@ class Start:
             state=SimpleNamespace(pid=os.getpid()),
             record=SimpleNamespace(config=SimpleNamespace(exposed_ports=self.exposed)),
         )
-        return await self.wait.is_over(cast("Container", container), [ADDRESS])
+        return await self.wait.is_over(cast("Container", container), [ADDRESS], **rules)
 
 
 @pytest.fixture
@@ -154,3 +154,9 @@ def test_server_listening_only_locally_is_detected(listens: str, is_local: bool)
         assert process.stdout.readline()
         assert listens_only_locally(process.pid) is is_local
         process.kill()
+
+
+async def test_task_that_may_be_importing_data_waits_for_its_port_without_a_limit(start):
+    start.route(start.bind())
+    assert not await start.is_over(86400, may_start_slowly=True)
+    assert await start.is_over(86400)

@@ -1,4 +1,4 @@
-"""Reads what a failed candidate's task has written, before the task is removed."""
+"""Reads what a task has written: a failed candidate's before it is removed, or a slow one's."""
 
 import msgspec
 
@@ -43,7 +43,7 @@ async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask
     if node is not None:
         queries = NodeQueries(ask_agent, _SECONDS)
         try:
-            lines += await _log(queries, node.id, task)
+            lines += (text for _, text in await last_lines(ask_agent, node.id, task))
             if container := task.status.container:
                 lines += await _failed_check(queries, node.id, container.container_id)
         except ClusterError as error:
@@ -56,11 +56,12 @@ async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask
     )
 
 
-async def _log(queries: NodeQueries, node: NodeID, task: Task) -> list[str]:
+async def last_lines(ask_agent: AskAgent, node: NodeID, task: Task) -> list[tuple[str, str]]:
+    """Return the time and the text of each of a task's last log lines."""
     search = msgspec.json.encode(LogSearch(task=task.id, limit=_LINES))
     target = build_target(HOST_LOG_SEARCH.path(), query={"query": search})
-    page = await queries.read(node, target, LogPage)
-    return [line.text for line in page.lines[-_LINES:]]
+    page = await NodeQueries(ask_agent, _SECONDS).read(node, target, LogPage)
+    return [(line.time, line.text[:_LINE_LENGTH]) for line in page.lines[-_LINES:]]
 
 
 async def _failed_check(queries: NodeQueries, node: NodeID, container: str) -> list[str]:

@@ -83,6 +83,25 @@ async def test_spared_task_may_start_unhealthy(tmp_path):
         assert await task.next_report() == (TaskState.RUNNING, "")
 
 
+async def test_task_that_may_start_slowly_is_stopped_only_after_it_was_healthy(tmp_path):
+    async with member(tmp_path, TaskState.STARTING) as task:
+        task.task = replace(TASK, may_start_slowly=True)
+        task.probe("unhealthy", 1, seconds=3600)
+        assert await task.next_report() == (TaskState.STARTING, Why.SLOW_START().text)
+        task.probe("healthy", 0)
+        assert await task.next_report() == (TaskState.RUNNING, "")
+        task.probe("unhealthy", 1)
+        assert await task.next_report() == (TaskState.FAILED, STOPPED_UNHEALTHY)
+
+
+@pytest.mark.parametrize("cause", [Why.SLOW_START(), Why.NOT_LISTENING("80")])
+def test_slow_start_ends_the_error_of_a_retried_start(cause):
+    message = Why.WILL_RETRY(detail="busy").text
+    retried = TaskStatus(state=TaskState.STARTING, message=message, err="busy")
+    status = state_machine.with_delay(retried, cause.text, retried.timestamp)
+    assert (status.message, status.err) == ("starting", cause.text)
+
+
 @pytest.mark.parametrize("state", [TaskState.STARTING, TaskState.RUNNING])
 async def test_task_that_is_no_longer_spared_fails_without_another_probe(tmp_path, state):
     async with member(tmp_path, state) as task:

@@ -1,0 +1,67 @@
+"""Finds the services that a plan starts on new data, or with an image that may migrate it."""
+
+from msgspec.structs import replace
+
+from manager.apps.intents.kinds import Restore
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.render.target import Target
+from manager.capabilities import managers_have
+from manager.serving import is_deployed_app
+from manager.view import View
+from shoal.model.apps.first_starts import FirstStart
+from shoal.model.capabilities import Capability
+from shoal.model.defaults import image_content, job_schedule, update_rule
+from shoal.model.states import FailureAction
+
+
+def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPlan:
+    """Add the first starts to a plan. An older leader would stop their tasks anyway."""
+    creates_app = target.deploy is not None or isinstance(target.intent, Restore)
+    if not (creates_app or is_deployed_app(view, target.app.name)):
+        return plan
+    if not managers_have(view, Capability.APP_LIFECYCLE):
+        return plan
+    steps = [
+        step
+        for step in plan.services
+        if step.action is not Action.REMOVE and not job_schedule(step.spec)
+    ]
+    strict = _asking_for_rollback(target, steps)
+    starts = {step.spec.name: _first_start(target, step) for step in steps}
+    found = {
+        n: start for n, start in starts.items() if start != FirstStart() and n not in strict
+    }
+    return replace(plan, first_starts=found)
+
+
+def _first_start(target: Target, step: ServiceStep) -> FirstStart:
+    """A rollback's image has had its data before, unless that data is replaced too."""
+    image, before = image_content(step.spec), step.before
+    is_fresh = before is None or target.intent.swap is not None
+    is_changed = before is not None and image_content(before.spec) != image
+    is_built = target.deploy is not None and step.spec.name in target.deploy.built
+    may_migrate = (is_fresh or (is_changed and not target.restores)) and not is_built
+    return FirstStart(
+        has_new_data=is_fresh or bool(step.new_storage), images=(image,) if may_migrate else ()
+    )
+
+
+def _asking_for_rollback(target: Target, steps: list[ServiceStep]) -> set[str]:
+    """Return the updated services whose own `update_config` has `failure_action: rollback`.
+
+    Only the files tell that from the default of `shoal deploy`. With a deadline, the user has
+    also said when a slow start has failed.
+    """
+    from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
+
+    finder = UseFinder()
+    return {
+        step.spec.name
+        for step in steps
+        if step.action is Action.UPDATE and target.intent.swap is None
+        if (rule := update_rule(step.spec)).failure_action is FailureAction.ROLLBACK
+        and not rule.strict
+        if (source := target.sources.get(step.spec.name)) is not None
+        and finder.names_deploy_key(source, step.spec, ("update_config",))
+    }

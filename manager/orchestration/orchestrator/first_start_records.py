@@ -1,0 +1,112 @@
+"""Keeps each app's `FirstStarts`: a service stays in it until its tasks have been ready. Pure.
+
+Keyed by app. A rollout's services are entered with its plan, and those of a restore here.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.capabilities import managers_have
+from manager.orchestration.orchestrator.clock_skew import last_change_of
+from manager.orchestration.orchestrator.readiness import (
+    IN_PROGRESS,
+    PAUSED,
+    readiness_of,
+    update_state,
+)
+from manager.serving import is_deployed_app
+from manager.store.keyed_changes import delete, edit
+from manager.view import View
+from shoal.model.apps.first_starts import FirstStart, FirstStarts
+from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Change, Decision, Group
+from shoal.model.defaults import image_content, job_schedule, update_rule
+from shoal.model.ids import IdSource
+from shoal.model.objects import EPOCH, Service
+from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
+from shoal.model.states import TaskState, UpdateState
+from shoal.model.volume_backups import AppRestore
+
+Starts = Mapping[str, FirstStart]
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Enter the services of a running restore, and remove those that have been ready."""
+    del ids
+    starts, wake_at = _still_open(view, key, now)
+    changes = _storing(view, key, {**starts, **_of_restore(view, key)}, now)
+    groups = (Group(changes, f"first starts of {key}"),) if changes else ()
+    return Decision(groups=groups, wake_at=wake_at)
+
+
+def entering(view: View, app: str, planned: Starts, now: datetime) -> tuple[Change, ...]:
+    """Return the change that adds the first starts of a plan to those that are still open."""
+    starts, _ = _still_open(view, app, now)
+    for name, start in planned.items():
+        earlier, service = starts.get(name, FirstStart()), view.service_named(name)
+        present = {image_content(service.spec)} if service is not None else set()
+        starts[name] = FirstStart(
+            has_new_data=start.has_new_data or earlier.has_new_data,
+            images=tuple(sorted(present.intersection(earlier.images).union(start.images))),
+        )
+    return _storing(view, app, starts, now)
+
+
+def _storing(view: View, app: str, starts: Starts, now: datetime) -> tuple[Change, ...]:
+    if not starts:
+        return delete(view, FirstStarts, app)
+    return edit(view, FirstStarts, app, now, services=starts)
+
+
+def _of_restore(view: View, app: str) -> Starts:
+    """Restored data may need a recovery, or be older than the release and get migrated."""
+    restore = view.keyed(AppRestore, app)
+    if restore is None or restore.has_ended or not is_deployed_app(view, app):
+        return {}
+    if not managers_have(view, Capability.APP_LIFECYCLE):
+        return {}
+    specs = (service.spec for service in view.services_of_app(app))
+    return {
+        spec.name: FirstStart(has_new_data=True, images=(image_content(spec),))
+        for spec in specs
+        if not (is_temporary(spec.labels) or job_schedule(spec))
+    }
+
+
+def _still_open(
+    view: View, app: str, now: datetime
+) -> tuple[dict[str, FirstStart], datetime | None]:
+    """Return the stored first starts that go on, and when one of them ends without an event."""
+    record, rollout = view.keyed(FirstStarts, app), view.keyed(AppRollout, app)
+    steps = rollout.services if rollout is not None and rollout.is_running else {}
+    starts: dict[str, FirstStart] = {}
+    ends: list[datetime] = []
+    for name, start in record.services.items() if record is not None else ():
+        if name in steps and steps[name].now.phase in (*UNWRITTEN, Phase.REMOVING):
+            starts[name] = start
+        elif (service := view.service_named(name)) is not None:
+            if image_content(service.spec) not in start.images:
+                start = replace(start, images=())
+            end = _proven_at(view, service, now)
+            if start != FirstStart() and (end is None or end > now):
+                starts[name] = start
+                ends += filter(None, [end])
+    return starts, min(ends, default=None)
+
+
+def _proven_at(view: View, service: Service, now: datetime) -> datetime | None:
+    """Return when all of a service's tasks that have a node have run for the monitor period."""
+    state = update_state(service)
+    if state in (*IN_PROGRESS, *PAUSED):
+        return None
+    tasks = readiness_of(view, service)
+    is_starting = any(task.status.state >= TaskState.ASSIGNED for task in tasks.coming)
+    if not tasks.ready or is_starting:
+        return None
+    if state is UpdateState.COMPLETED:
+        return now
+    last_start = max((last_change_of(task, now) for task in tasks.running), default=EPOCH)
+    return last_start + update_rule(service.spec).monitor

@@ -1,0 +1,83 @@
+"""A new service may exit while its dependencies start; an update may not."""
+
+import asyncio
+
+import pytest
+
+from manager.orchestration.orchestrator.spec_journal import entries_of
+from shoal.model.apps.journal import Outcome
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import EXIT, after, project, simulated
+from tests.unit.manager.apps.test_first_starts import become_ready, checked, timed, with_data
+
+EXITED = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+
+
+def exit_until(shop, name, is_up):
+    of_others = shop.start_fault
+    shop.start_fault = lambda task: (
+        EXITED if task.service_spec.name == f"shop_{name}" and not is_up() else of_others(task)
+    )
+
+
+@pytest.mark.parametrize("dependency", ["db", "pool"])
+def test_migration_retries_until_its_database_is_up(dependency):
+    @simulated
+    async def run(shop):
+        began = shop.manager.clock.now()
+        exit_until(shop, "migrate", lambda: (shop.manager.clock.now() - began).seconds > 100)
+        document = project(
+            db="db",
+            pool=after("pool", "db", "started"),
+            migrate={**after("once", dependency, "started"), "restart": "on-failure"},
+            web=after("web", "migrate", "completed_successfully"),
+        )
+        command = shop.start(shop.deploy(document))
+        await asyncio.sleep(90)
+        assert entries_of(shop.memory, shop.service("migrate"))[-1].outcome is Outcome.TRYING
+        assert (await command).succeeded
+        assert shop.running("web")
+
+    run()
+
+
+@pytest.mark.parametrize("db", ["db", "crash"])
+def test_service_that_never_works_fails_after_two_minutes(db):
+    @simulated
+    async def run(shop):
+        document = project(db=db, web=after("crash", "db", "started"))
+        verdict, seconds = await timed(shop, shop.deploy(document))
+        assert verdict.failures[-1].message == f"{EXIT} (3 times)"
+        assert seconds < 160
+
+    run()
+
+
+@simulated
+async def test_update_fails_at_once_although_its_dependency_is_new(shop):
+    await shop.deploy(project(web="web"))
+    document = project(db="db", web=after("crash", "db", "started"))
+    verdict, seconds = await timed(shop, shop.deploy(document))
+    assert verdict.failures[0].rolled_back
+    assert seconds < 30
+
+
+@simulated
+async def test_dependency_that_has_run_for_long_excuses_no_exit(shop):
+    await shop.deploy(project(db="db"))
+    await asyncio.sleep(120)
+    document = project(db="db", web=after("crash", "db", "started"))
+    verdict, seconds = await timed(shop, shop.deploy(document))
+    assert verdict.failures[0].message == f"{EXIT} (3 times)"
+    assert seconds < 30
+
+
+@pytest.mark.release
+@checked
+async def test_new_service_may_exit_for_as_long_as_its_database_imports(shop):
+    exit_until(shop, "web", lambda: shop.running("db"))
+    verdict = await shop.deploy(with_data("migrating", web=after("web", "db", "started")))
+    assert [failure.service for failure in verdict.failures] == ["db"]
+    await become_ready(shop, "db")
+    assert shop.versions() == {1: "deployed"}
