@@ -33,8 +33,8 @@ class Demand(msgspec.Struct, frozen=True, kw_only=True):
     """The node requirements of the tasks of one service and spec version.
 
     Attributes:
-        tasks_per_node: how many tasks of this spec each node has; only filled if there is a
-            maximum.
+        tasks_per_node: how many of the service's tasks count on each node; only filled if
+            there is a maximum.
         invalid_placement: why the placement cannot be parsed; empty if it can.
     """
 
@@ -155,7 +155,7 @@ def host_port(demand: Demand, node: Node, load: Load) -> StoredCause | None:
 
 
 def max_replicas(demand: Demand, node: Node, load: Load) -> StoredCause | None:
-    """The node has fewer tasks of this spec than `MaxReplicas`; older specs do not count."""
+    """The node has fewer tasks of the service than `MaxReplicas`."""
     del load
     if demand.max_replicas and demand.tasks_per_node.get(node.id, 0) >= demand.max_replicas:
         return Why.MAX_REPLICAS(str(demand.max_replicas))

@@ -13,7 +13,7 @@ from manager.apps.records.versions import followed_version
 from manager.backup.volumes.rollout_backups import why_no_backup
 from manager.control.operations import Operations
 from manager.controller_runner import Context
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
 from manager.scheduled_updates.decider import decide, ended, must_wait
 from manager.sidecars import linked_specs
 from shoal.common.clock import Clock
@@ -104,7 +104,8 @@ class ScheduledUpdater:
         if why := why_no_backup(view, intent.app.name):
             raise FailedPrecondition(f"it requires a backup, but {why}")
         for service in filter(None, map(view.service_named, intent.based_on)):
-            spec, waiting = service.spec, readiness_of(view, service).blocked
+            spec = service.spec
+            waiting = readiness_of(view, service).without(waiting_of(view, service)).blocked
             if waiting is not None and waiting.node_id is None:  # the image would get the blame
                 raise FailedPrecondition(
                     f"service {short_name(spec)} waits for a node: {waiting.status.err}"

@@ -62,6 +62,7 @@ def differences_from_specs(hosts: Hosts, *, with_apps: bool) -> Iterator[str]:
         found = [t["Spec"]["ForceUpdate"] for t in running if t["ServiceID"] == service["ID"]]
         if found != [spec["TaskTemplate"]["ForceUpdate"]] * wanted:
             yield f"{spec['Name']} wants {wanted} tasks of its last version, and has {found}"
+    yield from exceeded_limits(running)
     containers = [
         container
         for host in HOSTS
@@ -75,6 +76,19 @@ def differences_from_specs(hosts: Hosts, *, with_apps: bool) -> Iterator[str]:
     for host in HOSTS:
         if "demo/web" not in hosts.get(host, PORT):
             yield f"port {PORT} of {host} does not answer"
+
+
+def exceeded_limits(tasks: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """Report the nodes that run more replicas of a service than its limit per node."""
+    slots: dict[tuple[str, str, int], set[int]] = {}
+    for task in tasks:
+        limit = (task["Spec"].get("Placement") or {}).get("MaxReplicas")
+        if limit and task["Status"]["State"] == task["DesiredState"] == "running":
+            key = (task["ServiceID"], task["NodeID"], limit)
+            slots.setdefault(key, set()).add(task["Slot"])
+    for (service, node, limit), found in slots.items():
+        if len(found) > limit:
+            yield f"{node} runs slots {sorted(found)} of {service}, whose limit is {limit}"
 
 
 def _role(node: dict[str, Any]) -> tuple[str, str, str | None]:

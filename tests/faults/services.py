@@ -2,6 +2,7 @@
 
 `steady`, `pinned` (one replica that cannot move) and a plain container on each host never
 change. `rolling` is updated, and its containers write to one file when they start and stop.
+`limited` is updated too, and has as many replicas as there are nodes, at most one on each.
 `passing` is created and removed repeatedly.
 """
 
@@ -42,6 +43,9 @@ def start(hosts: Hosts) -> None:
                  "--env=TASK={{.Task.Slot}} {{.Task.ID}}",
                  f"--mount=type=bind,source={witness_file(hosts)},target=/witness",
                  "busybox", "sh", "-c", _WITNESS)  # fmt: skip
+    hosts.docker("m1", *create, "--name=limited", f"--replicas={len(HOSTS)}",
+                 "--replicas-max-per-node=1", "--update-monitor=1ms", "--stop-signal=KILL",
+                 "--update-failure-action=continue", "demo/web:1")  # fmt: skip
     for host in HOSTS:
         hosts.docker(host, "run", "-d", "--name=plain", "--restart=always", "demo/web:1")
 
@@ -51,10 +55,11 @@ def change(hosts: Hosts, seed: float, stop: threading.Event) -> None:
     chance = random.Random(seed)
     while not stop.is_set():
         host = chance.choice(MANAGERS)
-        if (read := hosts.request(host, "GET", "/services/rolling")).is_success:
-            spec, version = read.body["Spec"], read.body["Version"]["Index"]
-            spec["TaskTemplate"]["ForceUpdate"] = version
-            hosts.request(host, "POST", f"/services/rolling/update?version={version}", spec)
+        for name in ("rolling", "limited"):
+            if (read := hosts.request(host, "GET", f"/services/{name}")).is_success:
+                spec, version = read.body["Spec"], read.body["Version"]["Index"]
+                spec["TaskTemplate"]["ForceUpdate"] = version
+                hosts.request(host, "POST", f"/services/{name}/update?version={version}", spec)
         mode = {"Mode": {"Replicated": {"Replicas": chance.randint(1, 3)}}}
         if hosts.request(host, "POST", "/services/create", _PASSING | mode).status == 409:
             hosts.request(host, "DELETE", "/services/passing")

@@ -1,5 +1,6 @@
 """Whether the cluster has converged: all desired tasks run, and no decider has work."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import zip_longest
 from typing import Protocol
@@ -18,7 +19,7 @@ from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
 from shoal.model.assignment import AssignedVolumes
 from shoal.model.ids import NodeID, ServiceID
-from shoal.model.objects import Node, Object, Task
+from shoal.model.objects import Node, Object, Service, Task
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.doubles.seeded_ids import SeededIds
@@ -66,10 +67,22 @@ def _services(truth: Truth) -> Iterable[str]:
         if lacks:
             yield lacks
         yield from outdated_tasks(truth, service)
+        yield from exceeded_limit(truth, service)
     for task in truth.view.tasks():
         said = _of_task(truth, task)
         if said:
             yield f"{truth.name(task)} {said}"
+
+
+def exceeded_limit(truth: Truth, service: Service) -> Iterable[str]:
+    """Return a message for each node with more replicas than any of their specs allows."""
+    tasks = truth.view.tasks_of_service(service.id)
+    running = [t for t in tasks if t.wanted and t.status.state is TaskState.RUNNING]
+    limits = [t.spec.placement.max_replicas if t.spec.placement else 0 for t in running]
+    counts = Counter(node for node, _ in {(task.node_id, task.slot) for task in running})
+    for node, count in counts.items():
+        if all(0 < limit < count for limit in limits):
+            yield f"{node} runs {count} replicas of {service.spec.name}, beyond its limit"
 
 
 def _of_task(truth: Truth, task: Task) -> str:

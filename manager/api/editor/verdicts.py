@@ -14,9 +14,10 @@ from manager.apps.rollout.check_events import send_check
 from manager.apps.rollout.slow_starts import SlowStartWatch
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import cause_of, look_at, new_watch
+from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
-from manager.orchestration.orchestrator.readiness import readiness_of, update_state
+from manager.orchestration.orchestrator.readiness import readiness_of, update_state, waiting_of
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
@@ -31,6 +32,7 @@ from shoal.model.api.apps import (
     ServiceFailure,
     Verdict,
 )
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Service, Task
@@ -131,14 +133,19 @@ class VerdictHandlers:
                         return "it was changed by another update in the meantime"
                     return f"{cause_of(view, service, watch).message}; it was rolled back"
                 alarm = Alarm(view, clock.now())
-                watch, tasks, is_settled = look_at(view, service, watch, alarm, limit)
+                waiting = waiting_of(view, service)
+                watch, tasks, is_settled = look_at(
+                    view, service, watch, alarm, limit, waiting=waiting
+                )
                 if is_settled:
+                    for notice in warning_notices(waiting_warnings(view, service, waiting)):
+                        display.note(notice)
                     return ""
                 if watch.trouble is not None:
                     return watch.trouble.message
                 if overdue := slow_starts.overdue(service, timeout, alarm.now):
                     return f"{overdue.message}. {overdue.outcome}"
-                count = f"{tasks.ready}/{tasks.desired}"
+                count = f"{tasks.ready}/{tasks.replicas}"
                 display.update(
                     Progress(
                         kind="service", name=wanted.spec.name, state="Updating", detail=count

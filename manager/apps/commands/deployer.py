@@ -254,7 +254,9 @@ class Deployer:
         details = (*plan.details, *canaries)
         binds = intent.binds if isinstance(intent, Deploy) else ConvertedBinds()
         notices = dict.fromkeys((*intent.app.notices, *binds.details, *plan.notices, *details))
-        warnings = tuple(dict.fromkeys((*binds.earlier_warnings, *plan.warnings)))
+        warnings = tuple(
+            dict.fromkeys((*binds.earlier_warnings, *plan.warnings, *expected.warnings))
+        )
         rows = await asyncio.to_thread(_volume_rows, copy, plan)
         shown = Plan(
             changes=changes,

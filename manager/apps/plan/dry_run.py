@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from manager.apps.plan.dry_run_copies import copy_reports
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.orchestrator import node_health
-from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of
+from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of, waiting_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -44,11 +45,13 @@ class Forecast(NamedTuple):
     Attributes:
         later: the cluster afterwards.
         starts: the services that would get new tasks, with those tasks' nodes.
+        warnings: about the replicas that would wait for a node that is down, drained or paused.
     """
 
     changes: tuple[PlannedChange, ...]
     later: View
     starts: list[tuple[ServiceSpec, list[Node]]]
+    warnings: list[str]
 
 
 def forecast(today: Tables, plan: DeployPlan, now: datetime, ids: IdSource) -> Forecast:
@@ -58,9 +61,16 @@ def forecast(today: Tables, plan: DeployPlan, now: datetime, ids: IdSource) -> F
         *(PlannedChange(kind=s.kind, name=s.name, action=s.action) for s in plan.objects),
         *(_service_change(step, today, later) for step in plan.services),
     )
-    services = filter(None, (later.service_named(step.spec.name) for step in plan.services))
+    services = [found for s in plan.services if (found := later.service_named(s.spec.name))]
+    warnings = [
+        warning
+        for service in services
+        for warning in waiting_warnings(later, service, waiting_of(later, service))
+    ]
     starts = [(service.spec, _new_nodes(service, today, later)) for service in services]
-    return Forecast(changes, later, [(spec, nodes) for spec, nodes in starts if nodes])
+    return Forecast(
+        changes, later, [(spec, nodes) for spec, nodes in starts if nodes], warnings
+    )
 
 
 def _new_nodes(service: Service, today: Tables, later: Tables) -> list[Node]:
@@ -166,7 +176,7 @@ def _service_change(step: ServiceStep, today: Tables, later: Tables) -> PlannedC
         )
         fields = differing_fields(step.before.spec, step.spec)
         change = replace(change, fields=fields, restarts=restarts)
-    tasks = readiness_of(later, service)
+    tasks = readiness_of(later, service).without(waiting_of(later, service))
     reasons = [
         task.status.err
         for task in tasks.coming

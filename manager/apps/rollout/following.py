@@ -37,7 +37,7 @@ from manager.apps.volumes.image_volumes import (
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
@@ -284,7 +284,10 @@ class Follower:
         for name, step in rollout.services.items():
             detail, service = step.now.detail, self._memory.service_named(name)
             if service and step.now.phase is Phase.WATCHING and not step.now.rolls_back_for:
-                detail = task_detail(readiness_of(self._memory, service), service)
+                waiting = waiting_of(self._memory, service)
+                detail = task_detail(
+                    readiness_of(self._memory, service).without(waiting), service
+                )
             elif service and step.now.phase is Phase.CANARY:
                 detail = self._canary_detail(service) or detail
             yield progress_of(step.key, step.now.phase, step.now.state, detail)

@@ -18,19 +18,22 @@ from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, message_of, standing_of
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
+from manager.apps.rollout.update_notices import update_notices
 from manager.apps.rollout.wording import failure_of, state_word, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
 from manager.lifecycle.restart_policy import ended_by_itself
+from manager.lifecycle.waiting_replicas import has_present_task
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import (
     earlier_working_spec,
     fallback_spec,
     has_working_spec,
+    has_working_tasks,
 )
-from manager.orchestration.orchestrator.readiness import Readiness, update_state
+from manager.orchestration.orchestrator.readiness import Readiness, update_state, waiting_of
 from manager.orchestration.orchestrator.slots import has_same_tasks, unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
@@ -363,9 +366,30 @@ class ServiceDecider:
                 o.phase is Phase.WATCHING and not o.meets(Condition.HEALTHY) for o in owners
             ),
             room_is_coming=room_is_coming,
+            waiting=waiting_of(view, service, lambda: self._may_wait_entirely(service, others)),
         )
         self.timers = replace(self.timers, watch=look.watch)
+        self._at.notices.extend(update_notices(view, service, look))
         self._conclude(service, look, harm)
+
+    def _may_wait_entirely(self, service: Service, others: Peers) -> bool:
+        """Whether the rollout can succeed although no task of this service has a node.
+
+        Its tasks must have worked, and the rollout must change others that do not need it.
+        """
+        name = service.spec.name
+        changed = [o for o in others.values() if o.step.action is not Action.KEEP]
+        needed = {d.service for o in changed for d in o.step.depends_on if d.required}
+        return (
+            name not in (*needed, *(self._stored.stopped if self._stored else ()))
+            and has_working_tasks(self._view, service)
+            and any(
+                not o.service
+                or is_job(o.service.spec)
+                or has_present_task(self._view, o.service)
+                for o in changed
+            )
+        )
 
     def _conclude(self, service: Service, look: Look, harm: str) -> None:
         if (cause := self.timers.rolls_back_for) is not None:

@@ -45,6 +45,8 @@ def state_word(view: View, step: ServiceStep, service: Service, look: Look) -> s
         return "Stopped"
     if job_schedule(step.spec):
         return "Scheduled"
+    if look.tasks.waiting.nodes and not look.tasks.ready:
+        return "No node"
     if look.tasks.completed and not look.tasks.running:
         return "Completed"
     container = step.spec.task_template.container_spec
@@ -58,7 +60,7 @@ def task_detail(tasks: Readiness, service: Service) -> str:
     """Describe a service's tasks for its progress line."""
     if schedule := job_schedule(service.spec):
         return f"{schedule} (UTC)" if runs_in_utc(service.spec) else schedule
-    count = f"{tasks.ready}/{tasks.desired}"
+    count = f"{tasks.ready}/{tasks.replicas}"
     if not tasks.coming:
         return count
     task = tasks.blocked or tasks.coming[0]

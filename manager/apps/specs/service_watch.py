@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from manager.apps.specs.alarm import Alarm
 from manager.lifecycle.early_exits import awaits_import, counted_exits
 from manager.lifecycle.first_starts import is_starting_slowly
+from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
@@ -92,7 +93,7 @@ def new_watch(view: View, service: Service, now: datetime, before: int | None = 
     )
 
 
-def look_at(
+def look_at(  # noqa: PLR0913 - the last three are keywords, for deploys only
     view: View,
     service: Service,
     watch: Watch,
@@ -101,13 +102,15 @@ def look_at(
     *,
     awaits_owner: bool = False,
     room_is_coming: bool = False,
+    waiting: WaitingReplicas = NOBODY,
 ) -> Look:
     """Evaluate the service's current state.
 
     The timeout is paused while a sidecar `awaits_owner`, and while a task lacks memory or an
-    IP address that other updates will free (`room_is_coming`).
+    IP address that other updates will free (`room_is_coming`). The `waiting` replicas need not
+    run.
     """
-    tasks, now = readiness_of(view, service), alarm.now
+    tasks, now = readiness_of(view, service).without(waiting), alarm.now
     known = {*watch.old, *(task for task, _ in watch.crashes)}
     if crashed := [task for task in tasks.crashed if task.id not in known]:
         crashes = _with_crashes(view, service, watch, crashed)
@@ -307,6 +310,8 @@ def _is_excused(
         return False
     if awaits_reboot(blocked) or parse_cause(blocked.status.err).kind is Why.VOLUME_HELD:
         return True  # the node returns, or a restore loads its data
+    if awaits_silent_node(view, blocked):
+        return True
     is_faulty = any(  # the leader tries other nodes first
         is_down(view, node)
         or ((copy := copy_on(view, node, record)) and copy.state is CopyState.FAILED)

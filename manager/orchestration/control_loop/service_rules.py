@@ -185,6 +185,20 @@ def _services_for_any_node(event: Event, view: View) -> Iterable[str]:
 tasks_or_any_node = tasks_or_their_node | _services_for_any_node
 
 
+@on_change_of(Task)
+def _refused_task(event: Event, view: View) -> Iterable[str]:
+    """Wake a service whose task has found no node for a new reason, or has found one."""
+    del view
+    before, after = event.before, event.after
+    if not isinstance(before, Task) or not isinstance(after, Task):
+        return ()
+    is_pending = TaskState.PENDING in (before.status.state, after.status.state)
+    return service_of(after) if is_pending and before.status.err != after.status.err else ()
+
+
+updated_service = tasks_or_any_node | _refused_task
+
+
 @on_change_of(Node)
 def changed_node(event: Event, view: View) -> Iterable[str]:
     del view

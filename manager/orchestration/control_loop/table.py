@@ -46,6 +46,7 @@ from manager.orchestration.orchestrator import (
     first_start_records,
     global_mode,
     image_first,
+    in_place,
     job_modes,
     node_health,
     one_off_tasks,
@@ -189,13 +190,13 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "app rollbacks",
-        service_rules.tasks_or_their_node,
+        service_rules.updated_service,
         service_rules.all_services,
         app_rollbacks.decide,
     ),
     Row(
         "update",
-        service_rules.tasks_or_any_node,
+        service_rules.updated_service,
         service_rules.all_services,
         rolling_update.decide,
         UPDATE_MESSAGE,
@@ -281,6 +282,12 @@ TABLE: tuple[Row, ...] = (
         service_rules.scheduler,
         single_key,
         partial(schedule.decide, most_groups=MAX_GROUPS),
+    ),
+    Row(
+        "in place",
+        service_rules.scheduler,
+        single_key,
+        partial(in_place.decide, fits_only_in_place=obstacles.fits_only_in_place),
     ),
     Row(
         "shutdown stages",

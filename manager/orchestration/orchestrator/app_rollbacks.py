@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.fallback import has_working_spec
+from manager.orchestration.orchestrator.readiness import waiting_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, is_finished
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of
 from manager.serving import is_deployed_app, is_on_down_node, is_up
@@ -106,4 +107,5 @@ def _restored_tasks(view: View, service: Service) -> list[Task]:
         if not wanted and is_finished(tasks) and tasks[-1].status.err:
             wanted = [task for task in tasks[-1:] if task.spec_version == service.spec_version]
         found += (task for task in wanted if not is_on_down_node(view, task))
-    return found
+    excused = {task.id for task in waiting_of(view, service).tasks}
+    return [task for task in found if task.id not in excused]

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.orchestrator.slots import compare_specs, has_same_tasks
 from manager.orchestration.orchestrator.spec_journal import (
     entries_of,
     last_outcome,
@@ -35,6 +35,12 @@ def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
 def has_working_spec(view: View, service: Service) -> bool:
     """Whether the service's present spec is the last one that worked."""
     return is_same_spec(working_spec(view, service, entries_of(view, service)), service.spec)
+
+
+def has_working_tasks(view: View, service: Service) -> bool:
+    """Whether the service has the tasks of the last spec that worked, as after a restart."""
+    working = working_spec(view, service, entries_of(view, service))
+    return working is not None and has_same_tasks(working, service.spec)
 
 
 def first_tasks(view: View, service: Service) -> list[Task]:

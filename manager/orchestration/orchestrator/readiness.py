@@ -4,9 +4,12 @@ A task with a health check is RUNNING only once it is healthy, and is stopped if
 unhealthy. A task that is spared keeps running, and then counts as not running yet.
 """
 
+from collections.abc import Callable
+
 import msgspec
 
 from manager.lifecycle.restart_policy import ended_by_itself
+from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, waiting_replicas
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
@@ -43,10 +46,12 @@ class Readiness(msgspec.Struct, kw_only=True):
         crashed: all other tasks that exited on their own.
         given_up: the `crashed` tasks that the restart policy will not replace.
         lacks_nodes: the service is global, and no node is eligible.
+        waiting: the replicas that `without` has left out of the other figures.
     """
 
     desired: int
     lacks_nodes: bool = False
+    waiting: WaitingReplicas = NOBODY
     running: list[Task] = msgspec.field(default_factory=list)
     coming: list[Task] = msgspec.field(default_factory=list)
     completed: list[Task] = msgspec.field(default_factory=list)
@@ -76,10 +81,34 @@ class Readiness(msgspec.Struct, kw_only=True):
         errors = (task for task in self.coming if task.status.err)
         return next((task for task in errors if not _is_job_with_failing_check(task)), None)
 
+    @property
+    def replicas(self) -> int:
+        """How many should run or complete, including those that wait for a node."""
+        return self.desired + sum(bool(task.slot) for task in self.waiting.tasks)
+
+    def without(self, waiting: WaitingReplicas) -> "Readiness":
+        """Return what an update has to wait for, if these replicas are excused."""
+        excused = {task.id for task in waiting.tasks}
+        coming = [task for task in self.coming if task.id not in excused]
+        return msgspec.structs.replace(
+            self,
+            desired=self.desired - (len(self.coming) - len(coming)),
+            lacks_nodes=self.lacks_nodes and not waiting.nodes,
+            waiting=waiting,
+            coming=coming,
+        )
+
 
 def _is_job_with_failing_check(task: Task) -> bool:
     is_failing = parse_cause(task.status.err).kind in (Why.UNHEALTHY, Why.CHECK_FAILED)
     return is_failing and is_job(task.service_spec)
+
+
+def waiting_of(
+    view: View, service: Service, may_all_wait: Callable[[], bool] = lambda: False
+) -> WaitingReplicas:
+    """Return the service's replicas that wait for a node that is down, drained or paused."""
+    return waiting_replicas(view, service, OutdatedTasks(view, service).includes, may_all_wait)
 
 
 def readiness_of(view: View, service: Service) -> Readiness:

@@ -7,12 +7,14 @@ for a rollback), and the update restarts but keeps monitoring the slots already 
 
 A slot is busy until its new task runs, has ended or has missed the deadline, and then for
 `Delay`; `Parallelism` slots are busy at a time. Early exits and missed deadlines are failures.
+A slot that waits for an absent node (`manager.lifecycle.waiting_replicas`) leaves the update.
 The service's own change is written first, so that every slot being updated is recorded; an
 entry whose task was never created is dropped later.
 """
 
 from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
 
 import msgspec
 
@@ -21,7 +23,12 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     awaited_tasks,
     is_restoring,
 )
-from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks, is_on_trial
+from manager.orchestration.orchestrator.fallback import (
+    fallback_spec,
+    first_tasks,
+    has_working_tasks,
+    is_on_trial,
+)
 from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
     excluded_by_platform,
@@ -29,6 +36,7 @@ from manager.orchestration.orchestrator.global_nodes import (
 )
 from manager.orchestration.orchestrator.image_first import can_keep, create_beside
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.readiness import waiting_of
 from manager.orchestration.orchestrator.slot_monitor import SlotMonitor, deadline_of
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
@@ -47,8 +55,9 @@ from manager.orchestration.orchestrator.update_rules import (
     rule_of,
     starts_first,
 )
-from manager.serving import kept_predecessor
+from manager.serving import is_deployed_app, is_on_down_node, kept_predecessor
 from manager.view import View, is_stopped
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import is_job
@@ -226,10 +235,17 @@ class _Step:
         self._is_at_once = parse_cause(self._status.message).kind is Why.AT_ONCE
         self._now = make.now
         self._monitor = SlotMonitor(make.view, self._rule, outdated, make.now)
+        has_worked = partial(has_working_tasks, make.view, make.service)
+        self._waiting = waiting_of(make.view, make.service, has_worked)
 
     def take(self, stored: Service | None) -> Decision:
         """Return this step's changes: the service's first, then each slot's."""
-        watched, failed = self._monitor.check(self._progress)
+        slots = self._without_excused(self._progress.slots)
+        watched, failed = self._monitor.check(
+            msgspec.structs.replace(self._progress, slots=slots)
+        )
+        watched = self._without_excused(watched)
+        watched += () if failed else self._unwatched_starts(watched)
         culprit = next((task for task in failed if task not in self._progress.failed), None)
         self._progress = msgspec.structs.replace(self._progress, slots=watched, failed=failed)
         if culprit is not None and self._too_many(failed):
@@ -241,16 +257,45 @@ class _Step:
             known = {slot.task for slot in slots}
             first = _first_slots(self._make.view, self._service, self._now)
             slots += tuple(slot for slot in first if slot.task not in known)
+        slots = self._without_excused(slots or self._beyond_limit())
         self._progress = msgspec.structs.replace(self._progress, slots=slots)
         waiting = len(self._outdated_slots) > len(begun)
         if not slots and not waiting:
-            return Decision(groups=(self._write(self._complete()),))
+            return Decision(groups=(*self._stop_drained(), self._write(self._complete())))
         changed = msgspec.structs.replace(
             self._service, update=self._progress, update_status=self._status
         )
         groups = [self._write(changed)] if changed != stored else []
         wake = min(self._monitor.wakes(slots, waiting), default=None)
         return Decision(groups=(*groups, *begun), wake_at=wake)
+
+    def _without_excused(self, slots: Sequence[UpdatedSlot]) -> tuple[UpdatedSlot, ...]:
+        excused = {task.id for task in self._waiting.tasks}
+        return tuple(slot for slot in slots if slot.task not in excused)
+
+    def _unwatched_starts(self, watched: Sequence[UpdatedSlot]) -> tuple[UpdatedSlot, ...]:
+        """Watch an excused task again that has taken the room of another, which now waits."""
+        if not self._waiting.tasks:
+            return ()
+        known, view = {slot.task for slot in watched}, self._make.view
+        return tuple(
+            UpdatedSlot(task=task.id, begun_at=self._now)
+            for task in view.tasks_of_service(self._service.id)
+            if task.slot and task.spec_version == self._service.spec_version
+            if task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
+            if task.id not in known and why_it_must_leave(view, task) is None
+        )
+
+    def _beyond_limit(self) -> tuple[UpdatedSlot, ...]:
+        """In the end, watch the added replicas that the limit per node leaves no room for."""
+        if self._outdated_slots or self._rollback or self._progress.failed:
+            return ()
+        return tuple(
+            UpdatedSlot(task=task.id, begun_at=self._now)
+            for task in self._make.view.tasks_of_service(self._service.id)
+            if task.wanted and task.status.state is TaskState.PENDING and task.replaces is None
+            if parse_cause(task.status.err).find(Why.MAX_REPLICAS)
+        )
 
     def _write(self, service: Service) -> Group:
         changed = msgspec.structs.replace(service, updated_at=self._now)
@@ -284,10 +329,13 @@ class _Step:
             if self._is_at_once or not self._rule.parallelism
             else self._rule.parallelism - busy
         )
+        view, app = self._make.view, app_of(self._service.spec.labels)
         ranked = sorted(
             self._outdated_slots.items(),
-            key=lambda entry: (_has_running_task(entry[1]), entry[0]),
+            key=lambda entry: (_has_running_task(view, entry[1]), entry[0]),
         )
+        if self._waiting.risks_majority and is_deployed_app(view, app):
+            ranked = [entry for entry in ranked if not _has_running_task(view, entry[1])]
         slots = list(watched)
         if ranked:
             slots += (
@@ -338,6 +386,16 @@ class _Step:
         return TaskID(created.object.id), group
 
     # -- completion ----
+
+    def _stop_drained(self) -> list[Group]:
+        """Stop the old tasks that drained nodes have kept for successors without a node."""
+        view, slots = self._make.view, {task.slot for task in self._waiting.tasks if task.slot}
+        return [
+            Group((self._make.stop(task, why),), why, unchanged_objects=(self._service.id,))
+            for task in view.tasks_of_service(self._service.id)
+            if task.slot in slots and task.wanted and self._make.is_outdated(task)
+            if not is_on_down_node(view, task) and (why := why_it_must_leave(view, task))
+        ]
 
     def _complete(self) -> Service:
         state, message = UpdateState.COMPLETED, "update completed"
@@ -417,5 +475,9 @@ def _missing_reference(view: View, spec: ServiceSpec) -> str:
     return ""
 
 
-def _has_running_task(tasks: Sequence[Task]) -> bool:
-    return any(task.wanted and task.status.state is TaskState.RUNNING for task in tasks)
+def _has_running_task(view: View, tasks: Sequence[Task]) -> bool:
+    return any(
+        task.wanted and task.status.state is TaskState.RUNNING
+        for task in tasks
+        if not is_on_down_node(view, task)
+    )

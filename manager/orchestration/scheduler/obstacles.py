@@ -1,19 +1,22 @@
-"""Finds the new tasks of a stop-first update that an old task may keep from a node. Pure."""
+"""Finds the new tasks of an update that an old task may keep from a node. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 
-from manager.node_fit.filters import demand_of
+from manager.lifecycle.waiting_replicas import is_absent
+from manager.node_fit.filters import demand_of, ready
 from manager.node_fit.nodeinfo import Load
 from manager.node_fit.pipeline import refusal, relevant_filters
+from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.serving import kept_predecessor
+from manager.serving import is_on_down_node, kept_predecessor
 from manager.view import View
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.objects import Task
+from shoal.model.objects import Node, Task
+from shoal.model.states import TaskState
 
 
 def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[TaskID]:
@@ -21,7 +24,7 @@ def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[Ta
 
     `tasks` are pending tasks of one spec.
     """
-    nodes = _nodes_without_old_tasks(view, tasks[0])
+    nodes = _nodes_without_old_tasks(view, tasks)
     if nodes and pinned_volumes(view, tasks[0]):
         volumes = VolumeHosts(view)
         tasks = [task for task in tasks if _can_use_volumes(view, volumes, task, nodes)]
@@ -33,12 +36,59 @@ def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[Ta
     return {task.id for task in tasks if task.id not in placed}
 
 
-def _nodes_without_old_tasks(view: View, task: Task) -> set[NodeID]:
-    """Return the nodes that suit a task if all old tasks with pending successors stop.
+def fits_only_in_place(view: View, task: Task, now: datetime) -> bool:
+    """Whether a stop-first task gets a node, and no room beside its old task is coming.
+
+    The task is a substitute for the pending task of a start-first update.
+    """
+    coming = _nodes_with_room_soon(view, task)
+    if task.node_id in coming if task.node_id else coming:
+        return False
+    groups = SchedulingPass(view, now).schedule_or_report_failure([task])
+    return bool(assigned_nodes(groups, [task]))
+
+
+def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
+    """Return the nodes that suit a task once they are back, or their leaving tasks stop."""
+    demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
+    filters = [one for one in relevant_filters(demand) if one is not ready]
+
+    def has_room_soon(node: Node) -> bool:
+        leaving = [other for other in view.tasks_of_node(node.id) if _is_leaving(view, other)]
+        with ExitStack() as stack:
+            for other in leaving:
+                stack.enter_context(load.without_resources_of(other))
+            is_changing = bool(leaving) or ready(demand, node, load) is not None
+            return is_changing and refusal(demand, node, load, filters) is None
+
+    return {n.id for n in view.nodes() if not is_absent(view, n) and has_room_soon(n)}
+
+
+def _is_leaving(view: View, task: Task) -> bool:
+    """Whether a task is stopping, or its successor has a node."""
+    if task.ended or task.status.state < TaskState.ASSIGNED or is_on_down_node(view, task):
+        return False
+    return not task.wanted or any(
+        other.replaces == task.id and other.wanted and not other.ended
+        for other in view.tasks_of_service(task.service_id)
+        if other.status.state >= TaskState.ASSIGNED
+    )
+
+
+def _counts(view: View, tasks: Sequence[Task]) -> Mapping[NodeID, int]:
+    """Return what counts toward the limit per node, without the tasks that these replace."""
+    counts = ReplicaCounts(view, tasks)
+    for task in tasks:
+        counts.per_node.subtract(counts.replaced_by(task))
+    return counts.per_node
+
+
+def _nodes_without_old_tasks(view: View, tasks: Sequence[Task]) -> set[NodeID]:
+    """Return the nodes that suit the tasks if all old tasks with pending successors stop.
 
     Those of other services count too, because two services may swap their ports or nodes.
     """
-    demand, load = demand_of(task.service_spec, {}), Load(view)
+    demand, load = demand_of(tasks[0].service_spec, _counts(view, tasks)), Load(view)
     filters = relevant_filters(demand)
     with ExitStack() as stack:
         for pending in view.pending_tasks():

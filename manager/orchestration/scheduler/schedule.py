@@ -27,6 +27,7 @@ from manager.node_fit.pipeline import (
 from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
 from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
 from manager.orchestration.scheduler.path_pins import placement_of, written_paths
+from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.replicated_volumes import volumes_to_create
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import Rank, SpreadTree, label_readers
@@ -42,7 +43,6 @@ from manager.start_failures import avoided_nodes
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
-from shoal.model.constraints import without_constraints
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.resources import claim_generic
@@ -162,16 +162,27 @@ class SchedulingPass:
         A task that starts only after its predecessor has stopped may take that one's room.
         """
         pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
-        placement = tasks[0].spec.placement
-        has_limit = placement is not None and placement.max_replicas
-        tasks_per_node = _tasks_per_node(self._view, tasks[0]) if has_limit else {}
+        counts, others = ReplicaCounts(self._view, tasks), list[Task]()
         with self._load.without_tasks([old for _, old in pairs if old is not None]):
             for task, old in pairs:
                 if old is not None:
                     with self._load.without_resources_of(old):
-                        yield from self._schedule([task], tasks_per_node)
-        if others := [task for task, old in pairs if old is None]:
-            yield from self._schedule(others, tasks_per_node)
+                        yield from self._schedule_successor(task, counts)
+        for task in (task for task, old in pairs if old is None):
+            if counts.replaced_by(task):
+                yield from self._schedule_successor(task, counts)
+            else:
+                others.append(task)
+        if others:
+            yield from self._schedule(others, counts.per_node)
+
+    def _schedule_successor(self, task: Task, counts: ReplicaCounts) -> Iterable[Group]:
+        """Place one task, which its slot's old tasks do not keep from their nodes."""
+        counts.per_node.subtract(counts.replaced_by(task))
+        groups = list(self._schedule([task], counts.per_node))
+        if not assigned_nodes(groups, [task]):
+            counts.per_node.update(counts.replaced_by(task))
+        return groups
 
     def _schedule(
         self, tasks: Sequence[Task], tasks_per_node: dict[NodeID, int]
@@ -527,25 +538,3 @@ def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:
     """
     start = crc32(task.id.encode()) % len(nodes) if len(nodes) > ENOUGH_NODES else 0
     return chain(islice(nodes, start, None), islice(nodes, start))
-
-
-def _tasks_per_node(view: View, task: Task) -> dict[NodeID, int]:
-    """Count the service's tasks per node that share this task's template.
-
-    Tasks of another template are being replaced and must not block their successors. Templates
-    that differ only in constraints count as the same, since their tasks stay where they fit.
-    """
-    found: dict[NodeID, int] = {}
-    template = without_constraints(task.spec)
-    same: dict[int, bool] = {}
-    for other in view.tasks_of_service(task.service_id):
-        if other.node_id is None or not other.wanted or other.ended:
-            continue
-        if other.status.state < TaskState.ASSIGNED:
-            continue
-        version = other.spec_version
-        if version not in same:
-            same[version] = without_constraints(other.spec) == template
-        if same[version]:
-            found[other.node_id] = found.get(other.node_id, 0) + 1
-    return found

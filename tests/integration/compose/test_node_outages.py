@@ -5,8 +5,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
 from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition
+from shoal.model.objects import NodeReport
 from shoal.model.states import NodeState
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.canary_cluster import with_canaries
@@ -53,9 +57,29 @@ async def test_value_that_chooses_a_missing_node_has_failed(app: SettingsApp):
     assert (await app.listed())["NODE"].failed
 
 
-async def deploy_without_database(app: SettingsApp) -> None:
+async def rename_worker(app: SettingsApp, old: str, new: str) -> None:
+    (node,) = (node for node in app.cluster.memory.nodes() if node.hostname == old)
+    report = NodeReport(description=replace(node.description, hostname=new), addr="")
+    put = Put(keys.describe_key(node.id).encode(), encode(report))
+    await app.cluster.manager.kv.txn((), (put,))
+    await asyncio.sleep(60)
+
+
+@with_app
+async def test_release_works_while_the_node_of_its_unchanged_database_is_down(app: SettingsApp):
     await app.deploy(SHOP % "web:1")
     await set_w1(app, NodeState.DOWN)
+    assert (await app.deploy(SHOP % "web:2")).succeeded
+    assert app.cluster.versions() == {1: "deployed", 2: "deployed"}
+    await app.deploy(SHOP % "crash")
+    await app.rollback()
+    assert app.cluster.images()["web"] == "web:2"
+
+
+async def deploy_without_database(app: SettingsApp) -> None:
+    """No node matches the database's constraint, so it waits for none that is absent."""
+    await app.deploy(SHOP % "web:1")
+    await rename_worker(app, "w1", "w2")
     assert [failure.service for failure in (await app.deploy(SHOP % "web:2")).failures] == [
         "db"
     ]
@@ -65,7 +89,7 @@ async def deploy_without_database(app: SettingsApp) -> None:
 @with_app
 async def test_release_has_worked_once_its_unchanged_database_is_back(app: SettingsApp):
     await deploy_without_database(app)
-    await set_w1(app, NodeState.READY)
+    await rename_worker(app, "w2", "w1")
     assert app.cluster.versions() == {1: "deployed", 2: "deployed"}
     await app.deploy(SHOP % "crash")
     await app.rollback()
@@ -78,7 +102,7 @@ async def test_release_that_was_left_before_its_database_returned_stays_failed(
 ):
     await deploy_without_database(app)
     await app.rollback()
-    await set_w1(app, NodeState.READY)
+    await rename_worker(app, "w2", "w1")
     assert app.cluster.images()["web"] == "web:1"
     assert app.cluster.versions() == {1: "deployed", 2: "failed", 3: "deployed"}
 

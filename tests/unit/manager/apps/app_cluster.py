@@ -117,6 +117,7 @@ class AppCluster:
         self.registry_headers: list[str] = []
         # Returns the status that a task gets instead of starting, if any.
         self.start_fault: Callable[[Task], TaskStatus | None] = lambda _: None
+        self.silenced: set[TaskID] = set()  # their agents report nothing more
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
         manager.outside.ask_agent = self.answer
         self.remover = AppRemover(manager.operations, manager.clock, APP)
@@ -276,6 +277,8 @@ class AppCluster:
         for seconds, state in life:
             await asyncio.sleep(seconds)
             if (present := self.memory.task(task.id)) is None or present.ended:
+                return
+            if task.id in self.silenced:
                 return
             if state is TaskState.SHUTDOWN and is_unhealthy(present):  # as an agent ends it
                 failed = TaskStatus(state=TaskState.FAILED, err=Why.STOPPED_UNHEALTHY().text)

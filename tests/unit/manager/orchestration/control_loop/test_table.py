@@ -89,9 +89,11 @@ def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
         "orphans": ["n1"],
         "global": ["s1"],
         "jobs": ["s1"],
+        "app rollbacks": ["s1"],
         "update": ["s1"],
         "subnets": [""],
         "schedule": [""],
+        "in place": [""],
         "rebalance": ["s1", "s2"],
     }
 
