@@ -32,8 +32,8 @@ from shoal.model.run_options import run_options
 PATIENCE = timedelta(minutes=10)
 _NAMED = 5
 _NOT_READY = f"not ready after {PATIENCE.seconds // 60} minutes"
-_OUTPUT_SECONDS = 10.0
-"""The pause between two reads of a task's output. A quicker start shows none."""
+_OUTPUT_SECONDS, _EARLY_OUTPUT_SECONDS = 10.0, 30.0
+"""The pause before each read of a task's output; the second while its health check has time."""
 
 
 def not_ready(overdue: Sequence[ServiceFailure]) -> str:
@@ -81,7 +81,8 @@ class SlowStartWatch:
             if (task := self._slow_task(service)) is None:
                 continue
             read_at = self._read_at.setdefault(service.id, awake_time())
-            if awake_time() >= read_at + _OUTPUT_SECONDS:
+            pause = _OUTPUT_SECONDS if task.status.err else _EARLY_OUTPUT_SECONDS
+            if awake_time() >= read_at + pause:
                 due.append((service, task))
         outputs = await run_all(self._output(ask_agent, task) for _, task in due)
         for (service, _), lines in zip(due, outputs, strict=True):

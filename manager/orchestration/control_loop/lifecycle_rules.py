@@ -17,6 +17,7 @@ from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
 from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 
 def stopped_services(view: View) -> Iterable[str]:
@@ -71,20 +72,40 @@ def canary(event: Event, view: View) -> Iterable[str]:
 
 def starting_apps(view: View) -> Iterable[str]:
     records = (*view.all_keyed(FirstStarts), *view.all_keyed(AppRestore))
-    return sorted({record.id.partition("/")[2] for record in records})
+    apps = {record.id.partition("/")[2] for record in records}
+    return sorted(apps.union(_apps_that_lack(view, view.all_keyed(VolumeClaim))))
 
 
-@on_change_of(FirstStarts, AppRestore, AppRollout, Service, Task, Node)
+@on_change_of(
+    FirstStarts, AppRestore, AppRollout, Service, Task, Node, NodeVolumes, VolumeClaim
+)
 def first_start(event: Event, view: View) -> Iterable[str]:
-    """Wake an app that has first starts or a restore, when something in it changes."""
+    """Wake an app that has first starts or may get some, when something in it changes."""
     match event.object:
         case Service(spec=spec) | Task(service_spec=spec):
             app = app_of(spec.labels)
+            has_record = view.keyed(FirstStarts, app) or view.keyed(AppRestore, app)
+            claims = view.all_keyed(VolumeClaim, spec.name) if app else ()
+            return (app,) if has_record else _apps_that_lack(view, claims)
         case Node():
-            return starting_apps(view)
+            return [record.id.partition("/")[2] for record in view.all_keyed(FirstStarts)]
+        case NodeVolumes():
+            return _apps_that_lack(view, view.all_keyed(VolumeClaim))
+        case VolumeClaim() as claim:
+            return _apps_that_lack(view, [claim])
         case record:
             return (record.id.partition("/")[2],)
-    return (app,) if view.keyed(FirstStarts, app) or view.keyed(AppRestore, app) else ()
+
+
+def _apps_that_lack(view: View, claims: Iterable[VolumeClaim]) -> list[str]:
+    """Return the apps of the claims whose node reports that it has no such volume."""
+    services = (
+        view.service_named(claim.service)
+        for claim in claims
+        if (known := view.keyed(NodeVolumes, claim.node_id))
+        and known.report.lacks(claim.volume)
+    )
+    return sorted({app_of(service.spec.labels) for service in filter(None, services)} - {""})
 
 
 def _service_id(stored: object) -> str:

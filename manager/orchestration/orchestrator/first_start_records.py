@@ -1,6 +1,7 @@
 """Keeps each app's `FirstStarts`: a service stays in it until its tasks have been ready. Pure.
 
-Keyed by app. A rollout's services are entered with its plan, and those of a restore here.
+Keyed by app. A rollout's services are entered with its plan. Those of an app whose data was
+restored or removed are entered here.
 """
 
 from collections.abc import Mapping
@@ -16,7 +17,7 @@ from manager.orchestration.orchestrator.readiness import (
     readiness_of,
     update_state,
 )
-from manager.serving import is_deployed_app
+from manager.serving import is_deployed_app, is_up
 from manager.store.keyed_changes import delete, edit
 from manager.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts
@@ -26,18 +27,27 @@ from shoal.model.changes import Change, Decision, Group
 from shoal.model.defaults import image_content, job_schedule, update_rule
 from shoal.model.ids import IdSource
 from shoal.model.objects import EPOCH, Service
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.volume_backups import AppRestore
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import is_named_by_node
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 Starts = Mapping[str, FirstStart]
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Enter the services of a running restore, and remove those that have been ready."""
+    """Enter the services of an app that gets other data, and remove those that were ready."""
     del ids
     starts, wake_at = _still_open(view, key, now)
-    changes = _storing(view, key, {**starts, **_of_restore(view, key)}, now)
+    for service in view.services_of_app(key) if _has_other_data(view, key) else ():
+        spec = service.spec
+        if not (is_temporary(spec.labels) or job_schedule(spec)):
+            images = {image_content(spec), *starts.get(spec.name, FirstStart()).images}
+            starts[spec.name] = FirstStart(has_new_data=True, images=tuple(sorted(images)))
+    changes = _storing(view, key, starts, now)
     groups = (Group(changes, f"first starts of {key}"),) if changes else ()
     return Decision(groups=groups, wake_at=wake_at)
 
@@ -61,19 +71,35 @@ def _storing(view: View, app: str, starts: Starts, now: datetime) -> tuple[Chang
     return edit(view, FirstStarts, app, now, services=starts)
 
 
-def _of_restore(view: View, app: str) -> Starts:
-    """Restored data may need a recovery, or be older than the release and get migrated."""
+def _has_other_data(view: View, app: str) -> bool:
+    """Whether the app's data is being restored, or a volume of it was removed.
+
+    Such data may need an import or a recovery, or be older than the release and get migrated.
+    """
     restore = view.keyed(AppRestore, app)
-    if restore is None or restore.has_ended or not is_deployed_app(view, app):
-        return {}
-    if not managers_have(view, Capability.APP_LIFECYCLE):
-        return {}
-    specs = (service.spec for service in view.services_of_app(app))
-    return {
-        spec.name: FirstStart(has_new_data=True, images=(image_content(spec),))
-        for spec in specs
-        if not (is_temporary(spec.labels) or job_schedule(spec))
-    }
+    is_restored = restore is not None and not restore.has_ended
+    return (
+        (is_restored or any(_lacks_volume(view, one) for one in view.services_of_app(app)))
+        and is_deployed_app(view, app)
+        and managers_have(view, Capability.APP_LIFECYCLE)
+    )
+
+
+def _lacks_volume(view: View, service: Service) -> bool:
+    """Whether no task runs, and all nodes on which the service had a volume report it gone."""
+    is_gone: dict[str, bool] = {}
+    for claim in view.all_keyed(VolumeClaim, service.spec.name):
+        known = view.keyed(NodeVolumes, claim.node_id)
+        lacks = known is not None and known.report.lacks(claim.volume)
+        is_gone[claim.volume] = lacks and is_gone.get(claim.volume, True)
+    if not any(is_gone.values()) or any(map(is_up, view.tasks_of_service(service.id))):
+        return False
+    volumes = (storage.source for storage in data_mounts(service.spec).values())
+    return any(
+        is_gone.get(name) and not is_named_by_node(name)
+        for name in volumes
+        if view.keyed(ReplicatedVolume, name) is None
+    )
 
 
 def _still_open(

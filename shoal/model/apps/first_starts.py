@@ -11,7 +11,7 @@ class FirstStart(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False
     """What is new for a service whose tasks have not been ready since.
 
     Attributes:
-        has_new_data: the service is new, has a new volume, or its data was restored.
+        has_new_data: the service is new, has a new volume, or its data was restored or removed.
         images: the digests, or else the names, of images that no deploy has built. There are
             two while a rollout has yet to replace one that was not ready either.
     """

@@ -28,7 +28,7 @@ from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from shoal.model.volume_backups import AppRestore, RestoreState
-from shoal.model.volumes.locations import AnonymousVolumes
+from shoal.model.volumes.locations import AnonymousVolumes, NodeVolumes, VolumeReport
 from tests.unit.manager.apps.app_cluster import APP, after, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import LOG_LINE, report_abilities, with_canaries
 from tests.unit.manager.apps.canary_cluster import web as routed
@@ -292,6 +292,25 @@ async def test_restored_data_gets_a_first_start(shop):
     await shop.manager.write(put(shop.memory, replace(stored, state=RestoreState.DONE)))
     await asyncio.sleep(10)
     assert not shop.memory.all_keyed(FirstStarts)
+
+
+@checked
+async def test_removed_volume_gets_a_first_start(shop):
+    async def report(*names):
+        record = NodeVolumes(id=NodeVolumes.id_for(node), report=VolumeReport(local=names))
+        await shop.manager.write(put(shop.memory, record))
+        await asyncio.sleep(10)
+
+    await shop.deploy(with_data(web="web"))
+    node = task_of(shop, "db").node_id
+    await report("shop_data")
+    await stop(shop)
+    assert not shop.memory.all_keyed(FirstStarts)
+    await report()
+    await report("shop_data")  # the next task creates it again
+    shop.start_fault = lambda _: TaskStatus(state=TaskState.STARTING, err=SLOW_START)
+    assert "are not ready after" in (await start(shop)).summary
+    assert all(is_protected(shop, task_of(shop, name)) for name in ("db", "web"))
 
 
 @checked
