@@ -100,6 +100,48 @@ def test_task_that_crashed_before_a_boot_waits_for_a_manager():
     play(script)
 
 
+@pytest.mark.release
+def test_restarted_task_stays_when_its_node_returns_and_gets_the_next_update():
+    async def script(world):
+        node, container = await deployed(world)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(unplug(world, node, 30))
+            container.end(KILLED)
+        await asyncio.sleep(10)
+        assert writers(world) == [(node, container)]
+        assert (await world.developers[APP].deploy(options=NO_CANARY)).succeeded
+        [(_, new)] = writers(world)
+        assert new.task.container.image == world.developers[APP].image
+
+    play(script)
+
+
+@pytest.mark.release
+def test_restarted_task_that_was_moved_stops_when_its_node_returns():
+    def cache(world):
+        return [
+            (node, container)
+            for node, host in world.hosts.items()
+            for container in host.containers.containers.values()
+            if container.runs and container.task.service_name == f"{APP}_db"
+        ]
+
+    async def script(world):
+        world.developers[APP].others = ["db"]
+        await deployed(world)
+        [(node, container)] = cache(world)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(unplug(world, node, 30))
+            container.end(KILLED)
+            await asyncio.sleep(25)
+            assert len(cache(world)) == 2
+        await asyncio.sleep(20)
+        assert len(cache(world)) == 1
+        assert not container.runs
+
+    play(script)
+
+
 async def crashes_and_outages(world, seed):
     rng = random.Random(seed)
     await deployed(world)
