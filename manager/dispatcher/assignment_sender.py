@@ -20,6 +20,7 @@ from manager.dispatcher.assignments import (
 from manager.dispatcher.collected_wakes import CollectedWakes
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.kept_backends import KeptBackends
 from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import encode_difference, encoded_port, welcome
 from manager.dispatcher.network_assignments import NetworkAssignments
@@ -77,6 +78,7 @@ class AssignmentSender:
         self._networks = networks
         self._volumes = VolumeAssignments()
         self._rules = TaskRules()
+        self._kept = KeptBackends(memory)
         self._topologies = TopologyAssignments()
         self._ingress = ingress
         self._turn = asyncio.Lock()
@@ -101,6 +103,7 @@ class AssignmentSender:
             (deferred if can_wait else affected).update(networks)
             defers_backends |= can_wait and self._may_change_backends(event)
         self._has_deferred_backends |= defers_backends
+        self._note_kept_backends(events)
         if self._shared is None:
             self._wake_all()
         self._note_volumes(events)
@@ -108,6 +111,13 @@ class AssignmentSender:
             self._wake(node)
         if affected or deferred or defers_backends or defers_routes:
             self._wake_others(affected, deferred, defers_all=defers_backends or defers_routes)
+
+    def _note_kept_backends(self, events: Sequence[Event]) -> None:
+        for task in self._kept.note(events):
+            self._networks.note_backend(task)
+            self._shared = None
+            if self._ingress is not None:
+                self._ingress.note_backends()
 
     def _note_volumes(self, events: Sequence[Event]) -> None:
         try:

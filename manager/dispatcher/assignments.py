@@ -20,7 +20,8 @@ from manager.dispatcher.secrets_and_configs import (
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
-from manager.serving import gets_requests, is_last_to_stop
+from manager.lifecycle.unattended_tasks import is_backend
+from manager.serving import is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
@@ -120,7 +121,7 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
     backends = [
         (address, task.node_id)
         for task in view.tasks_of_service(service.id)
-        if gets_requests(view, task) and task.node_id is not None
+        if is_backend(view, task) and task.node_id is not None
         for address in task.status.addresses[:1]
     ]
     for port in ports:

@@ -100,6 +100,12 @@ class NetworkAssignments:
             self._groups.pop(obj.id, None)
         return frozenset(affected)
 
+    def note_backend(self, task: Task) -> None:
+        """Record that a task has gained or lost its requests without a change of its own."""
+        for network in _networks_of_task(task):
+            if network in self._assignments:
+                self._mark_stale(network, None)
+
     def _mark_stale(self, network: NetworkID, task: TaskID | None) -> None:
         known = self._stale.setdefault(network, {})
         if task is None or known is None:
@@ -289,6 +295,7 @@ def _build_endpoint(
     if node is None or not has_addresses(task):
         return None
     is_same = known is not None and known.task is task and known.node is node
+    is_same &= not is_down(node)  # whether it keeps its requests depends on other tasks
     if is_same and (task.replaces is None or not view.sidecars_of(task.service_spec.name)):
         return known
     (attachment,) = [joined for joined in task.networks if joined.network_id == network]

@@ -1,7 +1,7 @@
 """Converts networks, tasks and services to what a node is told about them. Pure."""
 
+from manager.lifecycle.unattended_tasks import is_backend
 from manager.serving import (
-    gets_requests,
     holds_requests,
     is_down,
     is_wanted_and_starting,
@@ -133,7 +133,7 @@ def network_endpoint(
         mac=_mac(task, attachment),
         names=tuple(dict.fromkeys(names)),
         service_id=task.service_id,
-        serving=gets_requests(view, task),
+        serving=is_backend(view, task),
         starting=is_wanted_and_starting(task) and not is_down(node),
         slot=task.slot,
         hostname=hostname,

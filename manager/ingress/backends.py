@@ -6,9 +6,9 @@ import msgspec
 from msgspec import field
 
 from manager.ingress.traefik_service import proxy_service
+from manager.lifecycle.unattended_tasks import is_backend
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.orchestration.orchestrator.update_rules import rolls_back
-from manager.serving import gets_requests
 from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
@@ -54,7 +54,7 @@ def servers_of(
         return Servers([{"url": server["url"], **common}])
     found = Servers()
     for task in tasks:
-        if not gets_requests(view, task):
+        if not is_backend(view, task):
             continue
         spec, own = _as_started(service, task, backend, server)
         port = own.get("port") or _default_port(view, spec, task)

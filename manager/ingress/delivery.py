@@ -66,6 +66,10 @@ class IngressDelivery:
             self._table = None
         return True
 
+    def note_backends(self) -> None:
+        """Record that tasks have gained or lost their requests without changes of their own."""
+        self._table = None
+
     def _matters(self, obj: StoredObject | None) -> object:
         """Return the parts of an object that the configuration depends on."""
         match obj:

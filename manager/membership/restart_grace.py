@@ -16,6 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.lifecycle.restarting_nodes import is_restarting
+from manager.lifecycle.unattended_tasks import is_unattended
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import (
     awaits_probe,
@@ -23,6 +24,7 @@ from manager.orchestration.orchestrator.node_health import (
     in_grace_period,
     last_heard,
 )
+from manager.serving import is_down, is_wanted_and_running
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import View
@@ -43,13 +45,17 @@ def needs_probe(event: Event, _: View) -> bool:
 
 def is_watched(view: View, node: Node) -> bool:
     """Whether the node's host has answered, and its tasks depend on that for long."""
+    if is_unattended(node):
+        return any(map(is_wanted_and_running, view.tasks_of_node(node.id)))
     return node.answered_at is not None and is_restarting(view, node)
 
 
 def without_answer(node: Node, now: datetime) -> Group:
     """Return the change that records that a node's host is silent."""
-    changed = replace(node, message=Why.NO_RESPONSE().text, answered_at=None, updated_at=now)
-    return Group((Update(changed),), reason=changed.message)
+    why = Why.NO_RESPONSE().text
+    message = node.message if is_down(node) else why
+    changed = replace(node, message=message, answered_at=None, updated_at=now)
+    return Group((Update(changed),), reason=why)
 
 
 class RestartGrace:

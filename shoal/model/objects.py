@@ -165,7 +165,7 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
         lost_since: when it lost its last valid session. It is down after a grace period without
             one.
         answered_at: when its host last responded on the agent's port, as it does while only the
-            daemons are down. This extends the grace period.
+            daemons are down. This extends the grace period. None once the host is silent.
         doubted: a session that is invalid because its manager does not respond.
         shares_images: its agent can pull images from other nodes, not only from registries.
         spec_since: the revision since which the spec is unchanged, as far as this manager

@@ -108,6 +108,24 @@ def kill(now: Round) -> Iterator[None]:
     yield
 
 
+def stop_daemons(now: Round) -> Iterator[None]:
+    """Stop Shoal in order, as a slow upgrade does. Without another fault, no task moves."""
+    host = now.victim(unreachable=True)
+    now.describe(f"Shoal is stopped on {host}", _lost(host))
+    now.hosts.sandbox("stop", host)
+    yield
+    now.hosts.sandbox("start", host)
+
+
+def kill_daemons(now: Round) -> Iterator[None]:
+    """Kill all daemons, which announces nothing. The host answers, and its containers run."""
+    host = now.victim(unreachable=True)
+    now.describe(f"Shoal is killed on {host}, and stays away", _lost(host))
+    now.hosts.sandbox("kill", host, "daemons")
+    yield
+    now.hosts.sandbox("start", host)
+
+
 def power_cut(now: Round) -> Iterator[None]:
     host = now.victim(unreachable=True)
     now.describe(f"{host} loses power", _lost(host))
@@ -328,6 +346,8 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
             stalled_share,
             upgrade,
             kill,
+            stop_daemons,
+            kill_daemons,
             power_cut,
             pause,
             unplug,

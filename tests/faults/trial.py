@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 from tests.faults import checks, services
-from tests.faults.faults import FAULTS, full_disk, reboot
+from tests.faults.faults import FAULTS, full_disk, reboot, stop_daemons
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.objects import Objects
 from tests.faults.releases import Releases
@@ -62,6 +62,8 @@ class Trial:
         took = time.monotonic() - mended
         say(f"  converged after {took:.0f} s")
         assert took <= CONVERGENCE_SECONDS, f"it took more than {CONVERGENCE_SECONDS} s"
+        if [FAULTS[name] for name in names] == [stop_daemons]:
+            now.unreachable.clear()
         _expect_none(
             checks.needless_restarts(now, before, checks.unchanging_processes(now.hosts))
         )

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from manager.apps.specs.alarm import Alarm
 from manager.lifecycle.early_exits import awaits_import, counted_exits
 from manager.lifecycle.first_starts import is_starting_slowly
+from manager.lifecycle.restarting_nodes import restarting_nodes
 from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
@@ -303,7 +304,8 @@ def _is_excused(
     ):
         return True
     if tasks.lacks_nodes:
-        return bool(view.all_keyed(NodeShutdown))  # the node returns, or counts as lost
+        # The node returns, or counts as lost.
+        return bool(view.all_keyed(NodeShutdown) or restarting_nodes(view))
     if any(not alarm.reached(grace_period_end(view, task)) for task in tasks.coming):
         return True
     if (blocked := tasks.blocked) is None:

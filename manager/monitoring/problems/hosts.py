@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from manager.ingress.traefik_service import proxy_service
 from manager.lifecycle.restarting_nodes import is_restarting
+from manager.lifecycle.unattended_tasks import keeps_requests
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
@@ -59,6 +60,9 @@ def lost_host(
     if node.id in facts.clock_problems:
         cause = "It is running, but a wrong clock makes its connections fail"
     outlook = "" if troubles else "No service is waiting for it"
+    if kept := _services_that_keep_requests(view, node):
+        cause = "Its host responds, but its agent does not: Shoal has stopped or hangs there"
+        outlook = f"Its containers of {listed(kept)} still get requests, without health checks"
     if name in facts.floating_ip.holders:
         outlook = f"It still holds the floating IP {facts.floating_ip.address}, with old routes"
     if node.left:
@@ -89,6 +93,11 @@ def lost_host(
             *(giving_up if node.state is NodeState.DOWN or node.left else ()),
         ),
     )
+
+
+def _services_that_keep_requests(view: View, node: Node) -> list[str]:
+    tasks = (task for task in view.tasks_of_node(node.id) if keeps_requests(view, task))
+    return sorted({task.service_spec.name for task in tasks})
 
 
 def _is_reconnecting(node: Node) -> bool:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.simulation.faults import RESTARTS
 from tests.simulation.replication import planted_faults
 from tests.simulation.replication.faults import OLD_SNAPSHOT, SNAPSHOT
 from tests.simulation.replication.world import RESTORE, simulate
@@ -15,6 +16,12 @@ LOST, BOTH = "an acknowledged write is lost", "two nodes acknowledge"
 @pytest.mark.seeds(6, full=40, fresh=40)
 def test_no_invariant_is_violated(seed: int) -> None:
     history = simulate(seed)
+    assert not history.violations, history.report()
+
+
+@pytest.mark.seeds(1, full=20, fresh=20)
+def test_volume_has_one_writer_through_restarts_and_absent_agents(seed: int) -> None:
+    history = simulate(seed, (*RESTARTS, "power cut", "copies cut apart"))
     assert not history.violations, history.report()
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from shoal.model.assignment import Stamp
 from shoal.model.earlier_state import FORCE_COMMAND, NodeAhead
 from shoal.model.objects import ManagerInfo
+from shoal.model.restarts import NodeRestart
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why
 from tests.builders import at, make_cluster, make_node
@@ -74,3 +75,12 @@ def test_node_whose_host_is_silent_is_not_offered_for_removal_until_it_is_down(w
     (down,) = problems(DOWN)
     assert down.id == silent.id
     assert "shoal node rm host-w1" in commands(down)
+
+
+def test_restarting_node_is_a_warning_that_names_the_limit_and_both_ways_on():
+    record = NodeRestart(id=NodeRestart.id_for("w1"))
+    (problem,) = problems(make_cluster(), manager("m1"), RECONNECTING, record)
+    assert (problem.severity, problem.title) == ("warning", "Shoal is restarting on host-w1")
+    assert "keeps its tasks for 5 minutes" in problem.reason
+    assert "systemctl start shoal" in commands(problem)
+    assert "shoal node drain host-w1" in commands(problem)
