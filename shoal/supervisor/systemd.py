@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import os
 import socket
+import stat
 import subprocess
 from collections.abc import Mapping
 
@@ -27,10 +28,20 @@ _FIRST_DESCRIPTOR = 3
 def _passed_descriptors() -> dict[str, int]:
     """Return the descriptors that systemd has passed, by name."""
     owner, count, names = (os.environ.get(name, "") for name in _PASSED_VARIABLES)
-    if owner != str(os.getpid()) or not names:
+    if owner != str(os.getpid()):
         return {}
     descriptors = range(_FIRST_DESCRIPTOR, _FIRST_DESCRIPTOR + int(count))
-    return dict(zip(names.split(":"), descriptors, strict=True))
+    _close_leaked_sockets(descriptors.stop)
+    return dict(zip(names.split(":"), descriptors, strict=True)) if names else {}
+
+
+def _close_leaked_sockets(first: int) -> None:
+    """Before 0.6, a re-exec left containers' DNS sockets open, and so their ports taken."""
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with contextlib.suppress(OSError):  # the listing's own descriptor is closed
+            is_socket = stat.S_ISSOCK(os.fstat(descriptor).st_mode)
+            if descriptor >= first and is_socket and os.get_inheritable(descriptor):
+                os.close(descriptor)
 
 
 class Systemd:
