@@ -1,5 +1,6 @@
 """Starves a sandbox host's daemons of processor time, as on a throttled virtual server."""
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -21,6 +22,22 @@ def cpu_quota(sandbox: str, host: str, share: float) -> Iterator[None]:
     v1 = [root for root in cgroups.hierarchies() if (root / "cpu.cfs_quota_us").exists()]
     with _v1_quota(v1[0], group, quota) if v1 else _v2_quota(group, quota):
         yield
+
+
+def write_limited_program(sandbox: str, directory: Path) -> Path:
+    """Return a `SHOAL_SANDBOX_PROGRAM` whose daemons stay in a quota when they start again.
+
+    The sandbox itself joins only the group in its first hierarchy.
+    """
+    lines = ["#!/bin/sh"]
+    for root in cgroups.hierarchies():
+        if (root / "cpu.cfs_quota_us").exists():
+            group = f"{root}/shoal-sandbox/{sandbox}/$(hostname)"
+            lines.append(f'[ ! -d "{group}" ] || echo $$ >"{group}/cgroup.procs" || exit')
+    lines.append(f'exec {Path(sys.executable).with_name("shoal")} "$@"\n')
+    (program := directory / "shoal").write_text("\n".join(lines))
+    program.chmod(0o755)
+    return program
 
 
 @contextmanager

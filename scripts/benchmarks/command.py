@@ -37,6 +37,7 @@ from scripts.benchmarks import (
     redeploys,
     regression,
     release,
+    restart,
     run,
     scale,
     schedule,
@@ -101,6 +102,7 @@ def main() -> int:
         ("overload", _add_overload_flags),
         ("reboot", _add_reboot_flags),
         ("release", _add_release_flags),
+        ("restart", _add_restart_flags),
         ("mesh", _add_mesh_flags),
         ("scale", _add_scale_flags),
         ("volume", _add_volume_flags),
@@ -231,6 +233,18 @@ def _add_overload_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--percent", type=count, default=15, help="each host's share of a core")
     parser.add_argument("--minutes", type=count, default=10)
     parser.add_argument("--apps", type=count, default=20)
+
+
+def _add_restart_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = restart.__doc__
+    percent = partial(_number_in, range(1, 101))
+    parser.add_argument(
+        "--percent", type=percent, default=15, help="each host's share of a core"
+    )
+    parser.add_argument("--managers", type=int, choices=(1, 3), default=3)
+    parser.add_argument("--workers", type=partial(_number_in, range(6)), default=1)
+    parser.add_argument("--containers", type=partial(_number_in, range(3, 201)), default=50)
+    parser.add_argument("--mesh", action="store_true", help="connect the hosts by WireGuard")
 
 
 def _add_reboot_flags(parser: argparse.ArgumentParser) -> None:
@@ -384,6 +398,13 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(
         arguments.parts, arguments.rounds, arguments.runs
+    ),
+    "restart": lambda arguments: restart.restart(
+        arguments.percent / 100,
+        arguments.managers,
+        arguments.workers,
+        arguments.containers,
+        mesh=arguments.mesh,
     ),
     "dashboard": lambda arguments: dashboard.dashboard(
         arguments.replicas, arguments.tasks, arguments.pages, arguments.seconds
