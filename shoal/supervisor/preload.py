@@ -113,6 +113,7 @@ SHARED_MODULES = (
     "shoal.model.host_paths",
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",
+    "shoal.model.restarts",
     "shoal.model.shutdowns",
     "shoal.model.node_identity",
 )
