@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.access.ownership import is_named_for, kept_specs, owner_of
 from manager.admission.host_resources import HostResources
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
 from shoal.model.apps.versions import app_of
@@ -17,7 +18,6 @@ from shoal.model.container import Mount
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 _FIXED_PLACEHOLDER = re.compile(r"\{\{\s*\.(Task\.(Slot|ID)|Node\.(ID|Hostname))\s*\}\}")
@@ -94,7 +94,7 @@ class VolumeRights:
         }
 
     def _is_on_absent_node(self, volume: str) -> bool:
-        absent = (node for node in self._view.nodes() if node.state is not NodeState.READY)
+        absent = (node for node in self._view.nodes() if not counts_as_ready(self._view, node))
         reports = [report_of(self._view, node.id) for node in absent]
         return any(may_be_same(name, volume) for r in reports for name in (*r.local, *r.other))
 

@@ -10,6 +10,7 @@ from manager.access.control import AccessControl
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.agents.node_queries import VolumeList
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
@@ -21,7 +22,6 @@ from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import Node
-from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same
 from shoal.model.volumes.locations import VolumeClaim
 
@@ -110,7 +110,7 @@ class HostResources:
         """Fail if an offline pre-0.3 node has one of these volumes, of unknown kind."""
         view = self._memory
         for node in view.nodes():
-            if node.state is NodeState.READY or details_of(view, node.id) is not None:
+            if counts_as_ready(view, node) or details_of(view, node.id) is not None:
                 continue
             claimed = (c.volume for c in view.all_keyed(VolumeClaim) if c.node_id == node.id)
             if unknown := _matching((*report_of(view, node.id).local, *claimed), wanted):
@@ -122,7 +122,7 @@ class HostResources:
 
     async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
         """Return each ready node's list of volumes or networks."""
-        nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
+        nodes = (node for node in self._memory.nodes() if counts_as_ready(self._memory, node))
         return await run_all(self._ask(node, objects, kind, concern) for node in nodes)
 
     async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:

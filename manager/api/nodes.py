@@ -16,6 +16,7 @@ from manager.control.cluster import TLSInfo, node_tls
 from manager.control.list_filters import NODE_FILTERS, list_nodes
 from manager.control.lookup import find_node
 from manager.control.networks import route_conflicts_of
+from manager.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from manager.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -25,11 +26,13 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Network, Node
 from shoal.model.spec.node import NodeSpec
-from shoal.model.states import Availability
+from shoal.model.states import Availability, NodeState
 from shoal.model.subnet_conflicts import RouteConflicts
 
-_Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
-"""Data needed to render a node: the cluster, its leader, and host route conflicts."""
+_Context = tuple[Cluster | None, NodeID | None, RouteConflicts, frozenset[NodeID]]
+"""Data needed to render a node: the cluster, its leader, host route conflicts, and the nodes
+whose restart is overdue. Clients must not count on those, as for the quorum.
+"""
 
 
 class NodeUpdate(SwarmJSON, frozen=True, kw_only=True):
@@ -83,7 +86,8 @@ class NodeHandlers:
                 nodes_and_networks,
                 route_conflicts_of(view),
             )
-        return view.cluster(), self._backend.leader(), self._route_conflicts
+        overdue = frozenset(n.id for n in restarting_nodes(view) if is_overdue(view, n))
+        return view.cluster(), self._backend.leader(), self._route_conflicts, overdue
 
     @handles(docker_routes.NODE_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
@@ -124,6 +128,8 @@ def _with_join_address(view: View, node: Node) -> Node:
 
 
 def _node_with_context(node: Node, context: _Context) -> Json:
-    cluster, leader, route_conflicts = context
+    cluster, leader, route_conflicts, overdue = context
+    if node.id in overdue:
+        node = replace(node, state=NodeState.DISCONNECTED, message="Shoal is restarting")
     tls_info = node_tls(cluster, node) if cluster is not None else TLSInfo()
     return node_json(node, leader, tls_info, route_conflicts)

@@ -11,7 +11,7 @@ import msgspec
 
 from manager.control.lookup import find_node
 from manager.control.store_writer import StoreWriter
-from manager.lifecycle.restarting_nodes import is_overdue
+from manager.lifecycle.restarting_nodes import counts_as_ready, is_overdue
 from manager.store.memory import Memory
 from manager.view import View, is_returning
 from shoal.common.aio.waiting import wait_for_condition
@@ -116,7 +116,7 @@ def check_demotion(view: View, node: Node) -> None:
     others = [n for n in view.nodes() if n.spec.role == _MANAGER and n.id != node.id]
     if not others:
         raise failed_precondition("attempting to demote the last manager of the swarm")
-    reachable = sum(1 for other in others if other.state is NodeState.READY)
+    reachable = sum(1 for other in others if counts_as_ready(view, other))
     if reachable < len(others) // 2 + 1:
         raise failed_precondition(
             "can't remove member from the raft: this would result in a loss of quorum"

@@ -33,6 +33,11 @@ def is_overdue(view: View, node: Node) -> bool:
     return record.overdue_loss == node.lost_since and is_restarting(view, node)
 
 
+def counts_as_ready(view: View, node: Node) -> bool:
+    """Whether the node's daemons can be expected to answer, now or within seconds."""
+    return node.state is NodeState.READY and not is_overdue(view, node)
+
+
 def recorded_restarts(view: View) -> list[tuple[Node, NodeRestart]]:
     """Return the records of existing nodes, also of those that have just returned."""
     records = view.all_keyed(NodeRestart)

@@ -11,9 +11,10 @@ from manager.store.codec import encode
 from manager.store.keys import usage_key
 from manager.store.kv import Put
 from shoal.common.clock import SystemClock
-from shoal.model.changes import Update
+from shoal.model.changes import Create, Update
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import ContainerStatus, Service, Task, TaskStatus
+from shoal.model.restarts import NodeRestart
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState, TaskState
 from shoal.model.store_usage import StoreUsage
@@ -175,6 +176,25 @@ async def test_demotion_is_rejected_for_last_manager_or_quorum_loss(tmp_path: Pa
         assert (await change_node(client, "m2", Role="worker"))[0] == 200
         status, answer = await change_node(client, "m1", Role="worker")
         assert (status, "last manager" in answer["message"]) == (400, True)
+
+
+async def test_manager_whose_restart_is_overdue_does_not_count_for_the_quorum(tmp_path):
+    async with manager_api(tmp_path) as (manager, client):
+
+        async def listed() -> tuple[str, str]:
+            (found,) = (node for node in await client.get("/nodes") if node["ID"] == MANAGER2)
+            return found["Status"]["State"], found["ManagerStatus"]["Reachability"]
+
+        now = manager.clock.now()
+        lost = msgspec.structs.replace(manager.memory.node(MANAGER2), lost_since=now)
+        await manager.write(Update(lost))
+        assert await listed() == ("ready", "reachable")
+        await manager.write(
+            Create(NodeRestart(id=NodeRestart.id_for(MANAGER2), overdue_loss=now))
+        )
+        assert await listed() == ("disconnected", "unreachable")
+        status, answer = await change_node(client, "m1", Role="worker")
+        assert (status, "loss of quorum" in answer["message"]) == (400, True)
 
 
 async def test_node_removal_orphans_its_tasks(tmp_path: Path) -> None:
