@@ -62,7 +62,9 @@ def lost_host(
     outlook = "" if troubles else "No service is waiting for it"
     if kept := _services_that_keep_requests(view, node):
         cause = "Its host responds, but its agent does not: Shoal has stopped or hangs there"
-        outlook = f"Its containers of {listed(kept)} still get requests, without health checks"
+        outlook = (
+            f"Unchecked tasks count as down, but those of {listed(kept)} still get requests"
+        )
     if name in facts.floating_ip.holders:
         outlook = f"It still holds the floating IP {facts.floating_ip.address}, with old routes"
     if node.left:
