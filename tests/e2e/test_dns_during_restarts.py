@@ -42,13 +42,20 @@ def interim_servers(node: Cluster) -> list[int]:
     return found
 
 
-def test_containers_resolve_names_after_a_stop_in_which_one_has_crashed(node: Cluster) -> None:
+@pytest.mark.parametrize(
+    "driver", [("--driver=bridge",), ("--driver=macvlan", "-oparent=eth0")]
+)
+def test_containers_resolve_names_after_a_stop_in_which_one_has_crashed(
+    node: Cluster, driver: tuple[str, ...]
+) -> None:
     """Docker lost the names after its restart (moby/moby#45646), and after a restart by
     policy (moby/libnetwork#876)."""
-    node.docker("m1", "network", "create", "--subnet=10.67.0.0/24", "lan")
+    node.docker("m1", "network", "create", *driver, "--subnet=10.67.0.0/24", "lan")
     run = ("run", "-d", "--network=lan", "--restart=always", "--cap-add=NET_ADMIN")
     node.docker("m1", *run, "--name=db", "--ip=10.67.0.9", "busybox", "sleep", "600")
-    node.docker("m1", *run, "--name=web", "--ip=10.67.0.8", "busybox", "sleep", "600")
+    # The kept sockets hold its old namespace, and with macvlan also its MAC address.
+    addresses = ("--ip=10.67.0.8", "--mac-address=02:42:0a:43:00:08")
+    node.docker("m1", *run, "--name=web", *addresses, "busybox", "sleep", "600")
     web = int(node.docker("m1", "inspect", "-f", "{{.State.Pid}}", "web"))
     assert not interim_servers(node)
 

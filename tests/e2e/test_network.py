@@ -204,7 +204,7 @@ def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -
 
 @pytest.mark.release
 def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
-    """A virtual IP connection stays open; a DNS query waits for the new agent."""
+    """A virtual IP connection stays open; a DNS query is answered."""
     vip = vip_of(net, "peer", "back")
     pid = pid_of(net, "w1", "peer")
     inside_w1 = ["nsenter", f"--net=/proc/{pid}/ns/net"]
