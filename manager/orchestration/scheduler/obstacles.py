@@ -12,7 +12,7 @@ from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.serving import is_on_down_node, kept_predecessor
+from manager.serving import kept_predecessor
 from manager.view import View
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
@@ -41,20 +41,20 @@ def fits_only_in_place(view: View, task: Task, now: datetime) -> bool:
 
     The task is a substitute for the pending task of a start-first update.
     """
-    coming = _nodes_with_room_soon(view, task)
-    if task.node_id in coming if task.node_id else coming:
+    if not assigned_nodes(SchedulingPass(view, now).schedule_or_report_failure([task]), [task]):
         return False
-    groups = SchedulingPass(view, now).schedule_or_report_failure([task])
-    return bool(assigned_nodes(groups, [task]))
+    coming = _nodes_with_room_soon(view, task)
+    return task.node_id not in coming if task.node_id else not coming
 
 
 def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
     """Return the nodes that suit a task once they are back, or their leaving tasks stop."""
     demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
     filters = [one for one in relevant_filters(demand) if one is not ready]
+    all_leaving = _leaving_tasks(view)
 
     def has_room_soon(node: Node) -> bool:
-        leaving = [other for other in view.tasks_of_node(node.id) if _is_leaving(view, other)]
+        leaving = [other for other in view.tasks_of_node(node.id) if other.id in all_leaving]
         with ExitStack() as stack:
             for other in leaving:
                 stack.enter_context(load.without_resources_of(other))
@@ -64,15 +64,11 @@ def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
     return {n.id for n in view.nodes() if not is_absent(view, n) and has_room_soon(n)}
 
 
-def _is_leaving(view: View, task: Task) -> bool:
-    """Whether a task is stopping, or its successor has a node."""
-    if task.ended or task.status.state < TaskState.ASSIGNED or is_on_down_node(view, task):
-        return False
-    return not task.wanted or any(
-        other.replaces == task.id and other.wanted and not other.ended
-        for other in view.tasks_of_service(task.service_id)
-        if other.status.state >= TaskState.ASSIGNED
-    )
+def _leaving_tasks(view: View) -> set[TaskID]:
+    """Return the tasks that are stopping, and those whose successors have a node."""
+    placed = [t for t in view.tasks() if t.status.state >= TaskState.ASSIGNED and not t.ended]
+    replaced = {task.replaces for task in placed if task.wanted}
+    return {task.id for task in placed if not task.wanted or task.id in replaced}
 
 
 def _counts(view: View, tasks: Sequence[Task]) -> Mapping[NodeID, int]:

@@ -13,6 +13,7 @@ from shoal.model.apps.journal import Outcome
 from shoal.model.changes import Update
 from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, with_canaries
 from tests.unit.manager.apps.placed_apps import (
     ALL,
     app,
@@ -22,7 +23,7 @@ from tests.unit.manager.apps.placed_apps import (
     volume,
 )
 from tests.unit.manager.apps.test_stop_and_start import restart
-from tests.unit.manager.apps.test_updates import upgraded
+from tests.unit.manager.apps.test_updates import update, upgraded
 
 HOST_PORT = [{"target": 80, "published": "8080", "mode": "host"}]
 START_FIRST = {"update_config": {"order": "start-first", "failure_action": "rollback"}}
@@ -142,6 +143,62 @@ def test_rollbacks_and_restart_work_while_a_node_is_down(web):
         assert running(shop) == on("web:1", *ALL)
 
     on_cluster(test)
+
+
+@upgraded
+async def test_moved_tag_is_rolled_out_while_a_node_is_down(shop: AppCluster):
+    await shop.deploy(one(limited("web:1")))
+    await set_node(shop, "down")
+    before, shop.release = shop.running("web"), 2
+    assert (await update(shop)).succeeded
+    assert len(shop.running("web") - before) == 2
+
+
+@pytest.mark.parametrize("state", ["down", "drain", "pause"])
+def test_sidecar_waits_with_its_owner(state):
+    def document(number):
+        proxy = {"image": f"proxy:{number}", "network_mode": "service:web"}
+        return project(web=limited(f"web:{number}"), proxy=proxy | {"deploy": {"replicas": 3}})
+
+    async def test(shop: AppCluster):
+        assert (await shop.deploy(document(1))).succeeded
+        await set_node(shop, state)
+        assert (await shop.deploy(document(2))).succeeded
+        await set_node(shop, "back")
+        assert running(shop) == on("web:2", *ALL)
+        assert running(shop, "proxy") == on("proxy:2", *ALL)
+
+    on_cluster(test)
+
+
+@upgraded
+async def test_start_first_update_of_a_full_cluster_keeps_every_replica(shop: AppCluster):
+    await shop.deploy(one(limited("web:1", **START_FIRST)))
+    await set_node(shop, "down")
+    counts = watch(shop, len)
+    assert (await shop.deploy(one(limited("web:2", **START_FIRST)))).succeeded
+    assert min(counts) == 2
+    await set_node(shop, "back")
+    assert running(shop) == on("web:2", *ALL)
+
+
+@upgraded
+async def test_first_deploy_succeeds_while_a_node_is_down(shop: AppCluster):
+    await set_node(shop, "down")
+    assert (await shop.deploy(one(limited("web:1")))).succeeded
+    assert "of 3 waits for a node, because w1 is down" in shop.notices
+    assert not (await shop.deploy(one(limited("web:1")))).changed
+
+
+@with_canaries
+async def test_service_with_a_domain_is_updated_without_room_for_a_canary(
+    cluster: CanaryCluster,
+):
+    shop, domain = cluster.shop, {"x-shoal-domain": "shop.test:80"}
+    await shop.deploy(one(reserving("web:1") | domain))
+    await set_node(shop, "down")
+    assert (await shop.deploy(one(reserving("web:2") | domain))).succeeded
+    assert running(shop) == on("web:2", "m1", "m2")
 
 
 @pytest.mark.parametrize("hostname", ALL)
