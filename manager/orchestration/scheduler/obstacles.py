@@ -14,6 +14,8 @@ from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_no
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
 from manager.serving import kept_predecessor
 from manager.view import View
+from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import Canary
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
 from shoal.model.states import TaskState
@@ -51,7 +53,7 @@ def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
     """Return the nodes that suit a task once they are back, or their leaving tasks stop."""
     demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
     filters = [one for one in relevant_filters(demand) if one is not ready]
-    all_leaving = _leaving_tasks(view)
+    all_leaving = _leaving_tasks(view, app_of(task.service_spec.labels))
 
     def has_room_soon(node: Node) -> bool:
         leaving = [other for other in view.tasks_of_node(node.id) if other.id in all_leaving]
@@ -64,11 +66,16 @@ def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
     return {n.id for n in view.nodes() if not is_absent(view, n) and has_room_soon(n)}
 
 
-def _leaving_tasks(view: View) -> set[TaskID]:
-    """Return the tasks that are stopping, and those whose successors have a node."""
+def _leaving_tasks(view: View, app: str) -> set[TaskID]:
+    """Return the tasks that stop, whose successors have a node, or that give way to an app."""
+    candidates = {c.candidate for c in view.all_keyed(Canary) if c.app == app and c.gives_way}
     placed = [t for t in view.tasks() if t.status.state >= TaskState.ASSIGNED and not t.ended]
     replaced = {task.replaces for task in placed if task.wanted}
-    return {task.id for task in placed if not task.wanted or task.id in replaced}
+    return {
+        task.id
+        for task in placed
+        if not task.wanted or task.id in replaced or task.service_id in candidates
+    }
 
 
 def _counts(view: View, tasks: Sequence[Task]) -> Mapping[NodeID, int]:

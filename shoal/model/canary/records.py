@@ -134,6 +134,11 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
         return self.phase is CanaryPhase.SERVING and self.planned_share > 0
 
     @property
+    def gives_way(self) -> bool:
+        """Whether its candidate is removed if an update of its app needs that room."""
+        return self.mode is CanaryMode.AUTOMATIC or self.phase is CanaryPhase.PROMOTING
+
+    @property
     def has_ended(self) -> bool:
         return not self.is_routed and self.phase is not CanaryPhase.STARTING
 

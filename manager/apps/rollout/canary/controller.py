@@ -144,8 +144,7 @@ class _CanaryRun:
 
     def _task_without_room(self, canary: Canary, candidate: Service) -> Task | None:
         """Return a task that waits for room, if the update should go on without a candidate."""
-        is_promoting = canary.phase is CanaryPhase.PROMOTING
-        if canary.mode is not CanaryMode.AUTOMATIC and not is_promoting:
+        if not canary.gives_way:
             return None
         updating = [s for s in self._view.services_of_app(canary.app) if s.update is not None]
         starting = [candidate] if canary.phase is CanaryPhase.STARTING else []
