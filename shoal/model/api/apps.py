@@ -315,7 +315,7 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         task_id: a task that shows the failure, if any; its logs may say more.
         node: the host name of that task's node; empty if it has none.
-        outcome: a sentence that describes the current state.
+        outcome: a sentence that describes the current state; a hint may follow on a new line.
         log_lines: the last output of a failed canary, whose tasks are removed.
     """
 

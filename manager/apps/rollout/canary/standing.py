@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from manager.apps.plan.canary.eligibility import why_not_meant, why_settings_are_unused
 from manager.apps.plan.steps import ServiceStep
+from manager.apps.rollout.overlap_hint import with_overlap_hint
 from manager.apps.status.canaries import progress_detail
 from manager.serving import count_tasks
 from manager.view import View
@@ -53,7 +54,9 @@ def message_of(canary: Canary) -> str:
 def _standing(view: View, step: ServiceStep, canary: Canary) -> Standing:
     if canary.has_failed:
         word, task = canary.phase.value.capitalize(), canary.failed_task or FailedTask()
-        return _failed(view, step, word, message_of(canary), task)
+        # Its task is gone. Output shows that its program has run beside the old version.
+        never_served = bool(task.log_lines) and canary.started_at is None
+        return _failed(view, step, word, message_of(canary), task, hints=never_served)
     if canary.phase is CanaryPhase.SKIPPED:
         return _skipped(step, message_of(canary))
     if canary.phase in (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED):
@@ -64,7 +67,13 @@ def _standing(view: View, step: ServiceStep, canary: Canary) -> Standing:
 
 
 def _failed(
-    view: View, step: ServiceStep, word: str, message: str, task: FailedTask
+    view: View,
+    step: ServiceStep,
+    word: str,
+    message: str,
+    task: FailedTask,
+    *,
+    hints: bool = False,
 ) -> Standing:
     name = short_name(step.spec)
     outcome = f"{name} does not exist now"
@@ -82,7 +91,7 @@ def _failed(
         task_name=task.name,
         node=task.node,
         rolled_back=True,
-        outcome=outcome,
+        outcome=with_overlap_hint(outcome, step.spec) if hints else outcome,
         log_lines=task.log_lines,
     )
     return Standing(StepState(phase=Phase.FAILED, state=word, detail=message, failure=failure))

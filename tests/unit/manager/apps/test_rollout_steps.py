@@ -296,7 +296,7 @@ def test_rollback_goes_on_after_a_leader_that_stores_no_timers(is_behind):
             await asyncio.sleep(90)
         failure = stored(shop).services["shop_web"].now.failure
         assert failure.message == "exited with status 1"
-        assert failure.outcome == "web was rolled back: 1 of 1 tasks running"
+        assert failure.outcome.splitlines()[0] == "web was rolled back: 1 of 1 tasks running"
 
     run()
 

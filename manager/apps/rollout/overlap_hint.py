@@ -1,0 +1,55 @@
+"""Suggests `stop-first` if a new task may have failed because the old one still ran. Pure.
+
+Compose never runs two containers of a replica at once, so a program that takes a lock in its
+database works there, and fails every start-first update.
+"""
+
+from manager.lifecycle.restart_policy import ended_by_itself
+from manager.view import View
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import update_rule
+from shoal.model.ids import TaskID
+from shoal.model.objects import Task
+from shoal.model.rollouts import Trouble
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import FailureAction, TaskState, UpdateOrder
+from shoal.model.stored_causes import Why, parse_cause
+
+_NO_PROGRAM = ("126", "127")
+"""The exit codes of a command that is missing or not executable."""
+
+
+def with_overlap_hint(outcome: str, spec: ServiceSpec) -> str:
+    """Add a line to a failure's outcome. An `update_config` drops the default of a rollback."""
+    rolls_back = update_rule(spec).failure_action is FailureAction.ROLLBACK
+    settings = "order: stop-first" + (", failure_action: rollback" if rolls_back else "")
+    return (
+        f"{outcome}\nIf two tasks of {short_name(spec)} cannot run at once, as with a lock, set"
+        f" deploy: {{update_config: {{{settings}}}}}"
+    )
+
+
+def failed_beside_old_task(view: View, trouble: Trouble) -> bool:
+    """Whether a new task's program exited or was not ready while the old task still ran."""
+    new = view.task(TaskID(trouble.task_id))
+    old = view.task(new.replaces) if new is not None and new.replaces else None
+    if new is None or old is None or old.spec_version == new.spec_version:
+        return False
+    if update_rule(new.service_spec).order is not UpdateOrder.START_FIRST:
+        return False
+    has_outlived = old.ended and new.ended and old.status.timestamp >= new.status.timestamp
+    still_ran = old.status.state is TaskState.RUNNING or has_outlived
+    return still_ran and _may_be_locked_out(new, trouble)
+
+
+def _may_be_locked_out(task: Task, trouble: Trouble) -> bool:
+    """Whether the task's program has run, and its failure has no better explanation."""
+    status, cause = task.status, parse_cause(task.status.err)
+    if not ended_by_itself(task):
+        has_started = status.state >= TaskState.STARTING
+        has_container = status.container is not None and bool(status.container.container_id)
+        listens_elsewhere = parse_cause(trouble.message).find(Why.OTHER_PORT, Why.OTHER_ADDRESS)
+        return has_started and has_container and listens_elsewhere is None
+    if cause.kind is Why.EXITED:
+        return cause.subject not in _NO_PROGRAM and not cause.detail
+    return cause.kind is Why.STOPPED_UNHEALTHY or status.state is TaskState.COMPLETE
