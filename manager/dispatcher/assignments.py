@@ -21,6 +21,7 @@ from manager.dispatcher.secrets_and_configs import (
 )
 from manager.ingress.backends import is_routed, routed_ports
 from manager.lifecycle.unattended_tasks import is_backend
+from manager.lifecycle.unhealthy_tasks import keeps_published_ports
 from manager.serving import is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
@@ -118,10 +119,12 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
     ports = ingress_ports(service.endpoint.ports)
     if not ports:
         return
+    tasks = view.tasks_of_service(service.id)
+    serving = [task for task in tasks if is_backend(view, task)]
     backends = [
         (address, task.node_id)
-        for task in view.tasks_of_service(service.id)
-        if is_backend(view, task) and task.node_id is not None
+        for task in serving or [task for task in tasks if keeps_published_ports(view, task)]
+        if task.node_id is not None
         for address in task.status.addresses[:1]
     ]
     for port in ports:

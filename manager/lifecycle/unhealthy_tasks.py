@@ -9,6 +9,8 @@ from datetime import datetime, timedelta
 
 from manager.lifecycle.app_facts import AppFacts
 from manager.lifecycle.restart_policy import may_restart, used_attempts
+from manager.member_groups import group_of
+from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.unhealthy_members import UnhealthyMember
@@ -49,10 +51,21 @@ def next_attempt_at(view: View, task: Task, now: datetime) -> datetime | None:
     return oldest + window + timedelta(seconds=1) if oldest else None
 
 
+def keeps_published_ports(view: View, task: Task) -> bool:
+    """Whether an unhealthy task gets its ports' connections while no other task serves.
+
+    That is so in Docker. The clients of a cluster's member should fail over to another member.
+    """
+    runs = task.wanted and task.status.state is TaskState.RUNNING and is_unhealthy(task)
+    return (
+        runs and not is_on_down_node(view, task) and group_of(view, task.service_spec) is None
+    )
+
+
 def was_stopped_while_unhealthy(task: Task) -> bool:
     """Whether a task has failed only because it was unhealthy when a manager stopped it."""
-    is_unhealthy = parse_cause(task.status.err).kind is Why.STOPPED_UNHEALTHY
-    return is_unhealthy and not task.wanted and parse_cause(task.reason).kind is not Why.ENDED
+    has_failed = parse_cause(task.status.err).kind is Why.STOPPED_UNHEALTHY
+    return has_failed and not task.wanted and parse_cause(task.reason).kind is not Why.ENDED
 
 
 def record_of(view: View, task: Task) -> UnhealthyMember | None:

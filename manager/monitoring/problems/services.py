@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.lifecycle.unhealthy_tasks import record_of
+from manager.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
@@ -22,7 +22,7 @@ from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.defaults import is_job
+from shoal.model.defaults import endpoint_of, ingress_ports, is_job
 from shoal.model.objects import Task
 
 ROLLBACK_SHOWN = timedelta(days=1)
@@ -197,6 +197,10 @@ def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:
     elif is_member(view, task):
         fate = "It will be replaced if the other members stay healthy"
     reach = "Until it is healthy, only the services of its app reach it"
+    if ingress_ports(endpoint_of(task.service_spec).ports) and keeps_published_ports(
+        view, task
+    ):
+        reach = "Until it is healthy, the ingress and other apps do not reach it"
     return sentences(fate, "" if is_job(task.service_spec) else reach)
 
 

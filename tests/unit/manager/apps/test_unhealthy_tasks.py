@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from manager.dispatcher.assignments import shared_assignments
 from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.serving import gets_requests
 from manager.store.codec import encode
@@ -95,6 +96,25 @@ async def test_unhealthy_task_is_a_problem_until_it_serves_again(shop: AppCluste
     assert gets_requests(shop.memory, task_of(shop, "web"))
     assert not problems(shop)
     assert not shop.memory.all_keyed(UnhealthyMember)
+
+
+@pytest.mark.parametrize(("replicas", "is_member"), [(1, False), (2, False), (1, True)])
+def test_published_port_leads_to_an_unhealthy_task_only_if_it_is_alone(replicas, is_member):
+    @simulated
+    async def run(shop: AppCluster):
+        group = {"x-shoal-cluster": "kv"} if is_member else {}
+        web = checked(restart="no", deploy={"replicas": replicas}, **group)
+        published = {"ports": [{"target": 80, "published": "8080"}]}
+        await deploy(shop, project(web=web | published, other=checked(**group)))
+        for number, task in enumerate(tasks(shop, "web")):
+            error, addresses = "" if number else UNHEALTHY, (f"172.18.0.{number}",)
+            await shop.report(task, replace(task.status, err=error, addresses=addresses))
+        await asyncio.sleep(1)
+        [port] = shared_assignments(shop.memory).ingress.ports
+        expected = [] if is_member else [f"172.18.0.{replicas - 1}"]
+        assert [backend.address for backend in port.backends] == expected
+
+    run()
 
 
 @simulated
