@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.lifecycle.restarting_nodes import restarting_nodes
+from manager.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from manager.membership.restart_records import SETTLE_SECONDS
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
@@ -69,9 +69,10 @@ def test_restarting_node_keeps_its_tasks_through_a_leader_change_and_a_short_out
 def test_node_that_stays_stopped_is_down_after_the_limit_and_probes_write_nothing():
     async def script(world: World) -> None:
         node = await stopped_worker(world)
-        await asyncio.sleep(10)
+        await asyncio.sleep(UNANNOUNCED)
+        assert is_overdue(world.truth.view, world.truth.view.node(node))
         revision = world.etcd.state.revision
-        await asyncio.sleep(RESTART_LIMIT.seconds - 15)
+        await asyncio.sleep(RESTART_LIMIT.seconds - UNANNOUNCED - 5)
         assert not down_nodes(world)
         assert world.etcd.state.revision == revision
         await asyncio.sleep(10)
