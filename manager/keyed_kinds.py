@@ -26,7 +26,7 @@ from shoal.model.access.records import (
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import AppArrival, DefinitionBackup
+from shoal.model.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
@@ -37,6 +37,7 @@ from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -176,6 +177,7 @@ KINDS = (
     Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(VersionBackups, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(ArrivingServers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
@@ -202,6 +204,7 @@ KINDS = (
     Kind(ComposeFiles, Owner.SERVICE, Lifetime.OWNER, prefix=service_owner("")),
     Kind(ServiceStop, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceScale, Owner.SERVICE, Lifetime.OWNER),
+    Kind(ServiceUptime, Owner.SERVICE, Lifetime.OWNER),
     Kind(OneOff, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.OWNER),

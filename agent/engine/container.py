@@ -40,6 +40,7 @@ class Container:
         task_over: the container's task has ended or is stopping, so it must not restart.
         awaits_restart: its task's node restarts it soon, unless a manager answers.
         was_killed: `docker kill` has ended the run, which for a task counts as a crash.
+        was_signalled: a user has sent it a signal, which may be why it exits.
         interrupted_by: the error with which the engine is ending this run.
         stops_sidecars: the container is waiting for its sidecar tasks to stop before it does.
         before_clean_up: awaited once after the exit, while the network is still attached.
@@ -71,6 +72,7 @@ class Container:
         self.task_over = False
         self.awaits_restart = False
         self.was_killed = False
+        self.was_signalled = False
         self.interrupted_by = ""
         self.stops_sidecars = False
         self.before_clean_up: list[Callable[[], Awaitable[None]]] = []

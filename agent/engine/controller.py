@@ -408,6 +408,7 @@ class EngineController:
             may_run=container.may_run or (_is_running(container) and not container.task_over),
             pid=state.pid,
             exit_code=None if state.running else state.exit_code,
+            was_stopped_by_hand=container.record.stopped_by_hand or container.was_signalled,
             started_at=state.started_at,
             addresses=(gateway.ipv4,) if gateway is not None else (),
             ports=tuple((p.protocol, p.container_port, p.host_port) for p in ports),

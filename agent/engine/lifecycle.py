@@ -158,6 +158,7 @@ class Lifecycle(TaskOwner):
         if stops:
             container.was_killed = container.was_killed or not container.record.stopped_by_hand
             container.change(stopped_by_hand=True)
+        container.was_signalled = True
         with container.exit_waiter() as ended:
             try:
                 await self._runtime.kill(container.id, signum)

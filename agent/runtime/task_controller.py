@@ -69,6 +69,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     may_run: bool = False  # while it does, its task does not end
     pid: int = 0
     exit_code: int | None = None
+    was_stopped_by_hand: bool = False
     started_at: datetime | None = None
     addresses: tuple[str, ...] = ()
     ports: tuple[tuple[str, int, int], ...] = ()  # (protocol, target, published) in host mode

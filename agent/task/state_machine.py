@@ -185,7 +185,9 @@ def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> 
         return replace(updated, state=TaskState.FAILED, timestamp=now, err=error)
     if outcome.error:
         return replace(updated, state=state, timestamp=now, err=outcome.error)
-    return replace(updated, state=state, timestamp=now, message=effect.done, err="")
+    is_by_hand = state is TaskState.COMPLETE and outcome.container.was_stopped_by_hand
+    message = Why.STOPPED_BY_HAND().text if is_by_hand else effect.done
+    return replace(updated, state=state, timestamp=now, message=message, err="")
 
 
 def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStatus:

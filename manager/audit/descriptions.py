@@ -26,7 +26,7 @@ from shoal.model.access.records import (
 )
 from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import AppArrival, DefinitionBackup
+from shoal.model.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.domains import AppDomains
@@ -35,6 +35,7 @@ from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -112,12 +113,12 @@ class Description(NamedTuple):
 
 _NOT_LOGGED = (
     *(AppPlacement, PortAddresses, DataWork, VersionBackups),
-    *(DeployerImages, OneOff, ServiceStop, ServiceScale),
+    *(DeployerImages, OneOff, ServiceStop, ServiceScale, ServiceUptime),
     *(AppImageChecks, AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
-    *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
+    *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
     ScheduledUpdates,

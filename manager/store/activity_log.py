@@ -7,6 +7,7 @@ loses nor duplicates one. Pure.
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
+from shoal.model.apps.one_shot import BECAME_JOB
 from shoal.model.audit import SHOAL, Entry, bounded
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Record
@@ -41,7 +42,7 @@ def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
 
 
 def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
-    """Return the entry for a node's or a rollout's state change, or for autoscaling."""
+    """Return the entry for a node's or a rollout's state change, autoscaling, or a new job."""
     match before, after:
         case Node() as old, Node() as node if old.state is not node.state:
             kind, name, host = "node", node.name, node.hostname
@@ -54,6 +55,9 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
         ):
             kind, name, host = "rollout", service.spec.name, ""
             action, detail = _ROLLOUTS[status.state], status.message
+        case Service(job_status=None), Service() as job if job.job_status is not None:
+            kind, name, host = "service", job.spec.name, ""
+            action, detail = "convert", f"it is now {BECAME_JOB}"
         case _, ServiceScale(changes=(*_, last)) as scale if not (
             isinstance(before, ServiceScale) and before.changes == scale.changes
         ):

@@ -56,3 +56,10 @@ class AppArrival(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     table = "app-arrival"
     services: Mapping[str, ServiceArrival] = field(default_factory=dict)
+
+
+class ArrivingServers(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A restored app's uncreated services that must not become jobs, keyed by its name."""
+
+    table = "arriving-servers"
+    names: tuple[str, ...] = ()

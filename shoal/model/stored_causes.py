@@ -55,6 +55,7 @@ class Why(Enum):
     STARTING = "starting"
     STARTING_PROGRESS = "starting: {detail}"
     WILL_RETRY = "will be tried again: {detail}"
+    STOPPED_BY_HAND = "finished after a manual stop or signal"
     # Why the scheduler refuses one node.
     REBOOTING = "node is shutting down or rebooting"
     NOT_ENOUGH = "not enough {subject}"

@@ -67,6 +67,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         unchosen=tuple(other.spec for key, other in app.services.items() if key not in chosen),
         removed=orphans if request.remove_orphans else (),
         orphans=() if request.remove_orphans else orphans,
+        named=tuple(names[key] for key in request.services),
         forced=tuple(names[key] for key in forced),
         backup=BackupRule.NONE if request.no_backup else BackupRule.TRY,
         is_unbuilt=bool(request.unbuilt),

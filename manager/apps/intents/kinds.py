@@ -69,6 +69,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         sources: by service, the files and values that its spec was just made from.
         unchosen: the project's other services, whose fixed addresses are reserved too.
         orphans: services of the app that the project lacks, and that keep running.
+        named: the services that the user has named; empty for a whole project.
         forced: services whose tasks are replaced even if unchanged.
         reseeded: unselected services that only get the new seed of a shared volume.
         built: services whose images this deploy builds.
@@ -83,6 +84,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     files: WrittenProject | None = None
     unchosen: tuple[ServiceSpec, ...] = ()
     orphans: tuple[str, ...] = ()
+    named: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
     reseeded: frozenset[str] = frozenset()
     built: frozenset[str] = frozenset()

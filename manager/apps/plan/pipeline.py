@@ -75,6 +75,7 @@ from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict
 from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.spec.service import ServiceSpec
 
 
 class Planned(NamedTuple):
@@ -181,7 +182,13 @@ class Pipeline:
     def _plan(self, rendered: _Rendered, now: datetime) -> DeployPlan:
         (view, changes, state, target), operations = rendered, self._operations
         notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
-        plan = Planner(view, state, target, operations.sealer, now, operations.ids).plan()
+
+        def needs_admin(spec: ServiceSpec) -> bool:
+            is_guarded = caller_is_limited() or spec.name in target.untrusted
+            return is_guarded and bool(operations.checks.known_privileges(view, spec))
+
+        sealer, ids = operations.sealer, operations.ids
+        plan = Planner(view, state, target, sealer, now, ids, needs_admin).plan()
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)

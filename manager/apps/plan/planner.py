@@ -21,6 +21,7 @@ from manager.apps.plan.address_planning import (
 )
 from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
+from manager.apps.plan.reruns import NeedsAdmin, Reruns
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.plan.version import VersionPlan, idle_rollback_notice
 from manager.apps.records.history import History
@@ -28,6 +29,7 @@ from manager.apps.records.history_store import history_changes
 from manager.apps.records.versions import current_specs
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import (
+    as_one_off,
     keeping_one_off,
     resolved,
     with_force_update,
@@ -58,7 +60,7 @@ from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.member_groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.scale import are_same_specs
+from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import (
     AppVersion,
     VersionState,
@@ -172,6 +174,7 @@ class Planner:
         sealer: Sealer,
         now: datetime,
         ids: IdSource,
+        needs_admin: NeedsAdmin,
     ) -> None:
         self._view = view
         self._draft = Draft(view)
@@ -184,6 +187,7 @@ class Planner:
         self._objects: list[ObjectStep] = []
         self._own_ids: dict[str, dict[tuple[str, str], str]] = {}
         self._steps: dict[str, ServiceStep] = {}
+        self._reruns = Reruns(view, self._draft, state, target, self._steps, needs_admin)
         self._refusals: list[str] = []
         self._addresses = PlannedAddresses()
 
@@ -193,6 +197,7 @@ class Planner:
             self._plan_objects,
             self._plan_addresses,
             self._plan_services,
+            self._plan_other_jobs,
             self._check_addresses,
             self._check_orphans,
         ):
@@ -214,6 +219,7 @@ class Planner:
             extended_networks=grown,
             notices=(
                 *notices,
+                *self._reruns.notices(),
                 *self._addresses.notices,
                 *name_clash_notices(self._draft, last.app),
             ),
@@ -298,6 +304,11 @@ class Planner:
                 return
             waiting = [pending for pending in waiting if pending.spec.name not in self._steps]
 
+    def _plan_other_jobs(self) -> None:
+        for job in self._reruns.uncovered():
+            with self._checking("service", short_name(job.spec)):
+                self._steps[job.spec.name] = self._plan_service(job)
+
     def _plan_service(self, service: AppService) -> ServiceStep:
         before = self._view.service_named(service.spec.name)
         spec = resolved(self._draft, service.spec, before)
@@ -306,8 +317,7 @@ class Planner:
         action = Action.CREATE
         if before is not None:
             _check_owner(before, spec)
-            if self._target.deploy:
-                spec = keeping_one_shot(spec, before.spec)
+            spec = self._keeping_job(spec, before)
             spec = with_force_update(spec, self._force_update(service, spec, before))
             action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
             if action is Action.RECREATE:
@@ -323,6 +333,8 @@ class Planner:
                 spec = with_stop_first(spec, self._addresses.full_networks)
         elif self._target.restores and before is not None:
             spec = keeping_one_off(spec, before.spec)
+        if self._reruns.is_due(spec.name):
+            spec = as_one_off(spec)
         after = service_change(self._draft, spec, self._now, self._ids)
         if (
             isinstance(self._target.intent, Scale)
@@ -336,9 +348,15 @@ class Planner:
             action=action if after is not None else Action.KEEP,
             spec=spec,
             before=before,
-            depends_on=service.depends_on,
+            depends_on=self._reruns.depends_on(service),
             credentials=self._target.intent.credentials.get(spec.name, ""),
         )
+
+    def _keeping_job(self, spec: ServiceSpec, before: Service) -> ServiceSpec:
+        """A project has a converted job as a service, and so may the version of a rollback."""
+        job, target = keeping_one_shot(spec, before.spec), self._target
+        is_unchanged = bool(target.restores) and is_same_spec(job, before.spec)
+        return job if target.deploy or is_unchanged else spec
 
     @cached_property
     def _members(self) -> set[str]:
@@ -394,6 +412,7 @@ class Planner:
             followed -= set(owner_names(spec))  # running tasks follow their owners anyway
         if (
             spec.name in self._target.forced
+            or self._reruns.is_due(spec.name)
             or any(map(self._gets_new_tasks, followed))
             or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
         ):

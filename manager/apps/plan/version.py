@@ -114,8 +114,13 @@ class VersionPlan:
         history, target = self._history, self._target
         source = _source_of(target.intent)
         version = next_version(self._draft, history.app, history.versions, source, self._now)
+        unchosen = {spec.name for spec in target.deploy.unchosen} if target.deploy else set()
         waits = dict(version.depends_on) | {
+            # `--no-deps` leaves out dependencies that the service still has.
             name: {
+                o: when for o, when in version.depends_on.get(name, {}).items() if o in unchosen
+            }
+            | {
                 dependency.service: dependency.condition.value
                 for dependency in service.depends_on
                 if dependency.required or target.restores

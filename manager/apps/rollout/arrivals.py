@@ -1,4 +1,4 @@
-"""Gives a restored app's service, as it is created, what its `AppArrival` has for it. Pure."""
+"""Gives a new service its records; a restored one also those of its `AppArrival`. Pure."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
-from shoal.model.app_definitions import AppArrival
+from shoal.model.app_definitions import AppArrival, ArrivingServers
 from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Service
@@ -20,6 +21,7 @@ def arriving(
     view: View, service: Service, now: datetime, *, may_stop: bool, by_admin: bool
 ) -> Iterator[Change]:
     """Yield the changes to write with the new service, so that no task comes before them."""
+    yield from _with_uptime(view, service, now)
     name, record = service.spec.name, view.keyed(AppArrival, app_of(service.spec.labels))
     if record is None or (arrival := record.services.get(name)) is None:
         return
@@ -43,3 +45,13 @@ def arriving(
         yield insert(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
     rest = {other: found for other, found in record.services.items() if other != name}
     yield Update(replace(record, services=rest)) if rest else Delete(record)
+
+
+def _with_uptime(view: View, service: Service, now: datetime) -> Iterator[Change]:
+    name, servers = service.spec.name, view.keyed(ArrivingServers, app_of(service.spec.labels))
+    is_server = servers is not None and name in servers.names
+    key = ServiceUptime.id_for(service.id)
+    yield insert(ServiceUptime(id=key, created_at=now, is_server=is_server))
+    if servers is not None and is_server:
+        rest = tuple(other for other in servers.names if other != name)
+        yield Update(replace(servers, names=rest)) if rest else Delete(servers)

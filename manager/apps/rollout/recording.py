@@ -73,6 +73,7 @@ def new_rollout(
 
 def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
     name, wanted = step.spec.name, target.app.services.get(step.spec.name)
+    is_covered = wanted is not None or step.action is Action.REMOVE
     return StoredStep(
         key=short_name(step.spec),
         action=step.action.value,
@@ -80,7 +81,7 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
         spec_version=step.before.spec_version if step.before else 0,
         depends_on=tuple((d.service, d.condition.value, d.required) for d in step.depends_on),
         holds=name in plan.held,
-        resets_edits=target.deploy is not None and name not in target.deploy.reseeded,
+        resets_edits=bool(target.deploy and is_covered and name not in target.deploy.reseeded),
         keeps_scale=wanted is not None and has_open_replicas(wanted.spec),
     )
 

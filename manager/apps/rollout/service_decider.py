@@ -34,8 +34,13 @@ from manager.orchestration.orchestrator.fallback import (
     has_working_spec,
     has_working_tasks,
 )
-from manager.orchestration.orchestrator.readiness import Readiness, update_state, waiting_of
-from manager.orchestration.orchestrator.slots import has_same_tasks, unreachable
+from manager.orchestration.orchestrator.readiness import (
+    Readiness,
+    finished_run,
+    update_state,
+    waiting_of,
+)
+from manager.orchestration.orchestrator.slots import OutdatedTasks, has_same_tasks, unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -215,8 +220,8 @@ class ServiceDecider:
             self.show("Starting", phase=Phase.WATCHING)
             self._at.notices.append(
                 f"service {self.name} exited with status 0 and has no restart policy, so it is"
-                " now a job: it runs again only when it changes. If it should keep running,"
-                " add restart: unless-stopped"
+                " now a job, and is not restarted. If it should keep running, add restart:"
+                " unless-stopped"
             )
 
     def prepare(self, others: Peers, running_peers: Container[str]) -> bool:
@@ -283,12 +288,27 @@ class ServiceDecider:
             if other.phase is not Phase.FAILED:
                 if not (other.meets(dependency.condition) or self._may_join(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
+                elif self._would_reach_old_task(other):
+                    awaited.append(f"the old tasks of {other.name} to stop")
             elif dependency.required and self._planned.action is not Action.KEEP:
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
             self.wait_for(", ".join(awaited))
         return not awaited
+
+    def _would_reach_old_task(self, other: "ServiceDecider") -> bool:
+        """Whether this job would run again for a task that a start-first update then stops."""
+        view, old = self._view, other.service
+        if other.phase is not Phase.WATCHING or old is None or self.service is None:
+            return False
+        if not self.step.replaces_tasks or old.spec.name in owner_names(self.step.spec):
+            return False
+        outdated = OutdatedTasks(view, old)
+        return bool(finished_run(view, self.service)) and any(
+            outdated.includes(task) and not (task.ended or unreachable(view, task))
+            for task in view.tasks_of_service(old.id)
+        )
 
     def _goes_before_promotion(self) -> bool:
         return self.awaits_canary if self.holds else self.precedes_promotion

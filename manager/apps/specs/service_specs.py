@@ -184,6 +184,15 @@ def keeping_one_off(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     return replace(spec, update_config=one_off) if present.update_config == one_off else spec
 
 
+def as_one_off(spec: ServiceSpec) -> ServiceSpec:
+    """Let a service exit during its update, unless it has an `update_config` of its own."""
+    order = update_rule(spec).order
+    is_default = spec.update_config == default_update_config(order, FailureAction.ROLLBACK)
+    if not is_default or restart_rule(spec).condition is RestartCondition.ANY:
+        return spec
+    return replace(spec, update_config=default_update_config(order, FailureAction.CONTINUE))
+
+
 def can_overlap(spec: ServiceSpec) -> bool:
     """Whether an old and a new task can run at once: they share no files, ports or devices."""
     template = spec.task_template

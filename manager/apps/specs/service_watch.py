@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from manager.apps.specs.alarm import Alarm
 from manager.lifecycle.early_exits import awaits_import, counted_exits
 from manager.lifecycle.first_starts import is_starting_slowly
+from manager.lifecycle.one_shots import is_likely_job
 from manager.lifecycle.restarting_nodes import restarting_nodes
 from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
-from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
     IN_PROGRESS,
@@ -205,7 +205,7 @@ def _is_settled(
     monitor = rule.monitor
     if is_completed_early(service):
         monitor = timedelta()
-    elif one_shots.is_likely(view, service, alarm.now):
+    elif is_likely_job(view, service, alarm.now):
         monitor = max(monitor, min(SETUP_WAIT, timeout or rule.deadline))
     starts = (min(task.reported_at, watch.ready_at or alarm.now) for task in tasks.running)
     return not tasks.running or alarm.reached(max(starts) + monitor)

@@ -34,6 +34,7 @@ from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.one_shot import BECAME_JOB, is_one_shot
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import (
     image_of,
@@ -141,7 +142,8 @@ def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str
     if tasks.is_ready:
         if _has_failed_update(view, service):
             return "running", "its last update was rolled back"
-        return "completed" if tasks.completed and not tasks.running else "running", ""
+        state = "completed" if tasks.completed and not tasks.running else "running"
+        return state, BECAME_JOB if is_one_shot(service.spec) else ""
     if tasks.lacks_nodes:
         return "waiting", NO_NODE
     if tasks.blocked is not None:

@@ -22,12 +22,14 @@ from manager.backup.volumes.coverage import volumes_of_app
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import visible_networks
 from manager.control.secrets_and_configs import secret_bytes
+from manager.lifecycle.one_shots import is_on_probation
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.apps.bind_records import BindVolume
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.domains import AddedDomain
+from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
@@ -50,6 +52,8 @@ class DefinedService(Struct, frozen=True, kw_only=True):
         login: the header `X-Registry-Auth` for its image.
         secrets, configs: those that it mounts with other content than their names have.
         private_names, is_deployers_sidecar: as in `ServiceArrival`.
+        is_on_probation: it may still become a job. It is left out if false, as in the
+            definitions from before 0.6, whose services never do.
     """
 
     spec: ServiceSpec
@@ -61,6 +65,7 @@ class DefinedService(Struct, frozen=True, kw_only=True):
     configs: tuple[PayloadSpec, ...] = ()
     private_names: tuple[str, ...] = ()
     is_deployers_sidecar: bool = False
+    is_on_probation: bool | UnsetType = UNSET
 
 
 class DefinedVolume(Struct, frozen=True, kw_only=True):
@@ -118,7 +123,10 @@ def encoded(definition: AppDefinition) -> bytes:
 
 
 def digest_of(definition: AppDefinition, images: Iterable[str] = ()) -> str:
-    content = msgspec.json.encode((definition, sorted(images)), order="deterministic")
+    """Return the digest. The end of a probation is no change of the app."""
+    services = {n: replace(s, is_on_probation=UNSET) for n, s in definition.services.items()}
+    lasting = replace(definition, services=services)
+    content = msgspec.json.encode((lasting, sorted(images)), order="deterministic")
     return hashlib.sha256(content).hexdigest()
 
 
@@ -198,6 +206,8 @@ def _with_records(view: View, sealer: Sealer, service: DefinedService) -> Define
         login=registry_auth_of(sealer, running),
         private_names=private.names if private is not None else (),
         is_deployers_sidecar=view.keyed(DeployerSidecar, running.id) is not None,
+        is_on_probation=(may_run_once(service.spec) and is_on_probation(view, running))
+        or UNSET,
     )
 
 

@@ -31,7 +31,12 @@ from manager.store.encryption import Sealer
 from manager.store.keyed_changes import delete, put
 from manager.view import View
 from shoal.model import constraints
-from shoal.model.app_definitions import AppArrival, RestoredPaths, ServiceArrival
+from shoal.model.app_definitions import (
+    AppArrival,
+    ArrivingServers,
+    RestoredPaths,
+    ServiceArrival,
+)
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.apps.settings import secret_name
@@ -203,7 +208,10 @@ def _storing(
     if withheld != Names():
         changes.append(recording(view, app, withheld, now))
     domains = AppDomains(id=AppDomains.id_for(app), created_at=now, domains=definition.domains)
+    names = tuple(name for name, one in definition.services.items() if not one.is_on_probation)
+    servers = ArrivingServers(id=ArrivingServers.id_for(app), created_at=now, names=names)
     for record, is_needed in (
+        (servers, names),
         (domains, definition.domains),
         (arrival, arrival.services),
     ):

@@ -1,4 +1,4 @@
-"""Wake rules for stopped services, one-off tasks, canaries and first starts.
+"""Wake rules for stopped services, one-off tasks, uptimes, canaries and first starts.
 
 Whoever writes a stop record or a new number of replicas also writes its service, which wakes
 the other deciders.
@@ -6,10 +6,12 @@ the other deciders.
 
 from collections.abc import Iterable
 
+from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.canary.records import Canary
@@ -51,6 +53,15 @@ def run(event: Event, view: View) -> Iterable[str]:
     """Wake all runs: there are few, and each may depend on a node or on a sidecar's owner."""
     del event
     return runs(view)
+
+
+@on_change_of(ServiceUptime)
+def _uptime_record(event: Event, view: View) -> Iterable[str]:
+    del view
+    return (_service_id(event.object),)
+
+
+uptime = tasks_or_their_node | _uptime_record
 
 
 def canaries(view: View) -> Iterable[str]:

@@ -63,6 +63,7 @@ from manager.orchestration.orchestrator import (
     stopped_services,
     task_reaper,
     unhealthy_members,
+    uptimes,
 )
 from manager.orchestration.replication import creation, restored, roles, upkeep, user_requests
 from manager.orchestration.scheduler import (
@@ -150,6 +151,7 @@ TABLE: tuple[Row, ...] = (
         lifecycle_rules.scaled_services,
         scale_records.decide,
     ),
+    Row("uptimes", lifecycle_rules.uptime, service_rules.all_services, uptimes.decide),
     Row("canaries", lifecycle_rules.canary, lifecycle_rules.canaries, canary_ends.decide),
     Row(
         "replicated",

@@ -23,7 +23,7 @@ from manager.replicas import effective_replicas
 from manager.serving import is_up
 from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
-from shoal.model.defaults import Mode, is_job, job_size, mode_of
+from shoal.model.defaults import Mode, is_job, job_schedule, job_size, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.stored_causes import HEALTH_FAILURES, Why, parse_cause
@@ -139,6 +139,13 @@ def readiness_of(view: View, service: Service) -> Readiness:
     if is_stopped(view, service):
         return Readiness(desired=len(found.completed), completed=found.completed)
     return found
+
+
+def finished_run(view: View, service: Service) -> list[Task]:
+    """Return the completed tasks of a service that runs once, if it has no others to run."""
+    tasks = readiness_of(view, service)
+    is_finished_job = tasks.is_ready and not (tasks.running or job_schedule(service.spec))
+    return tasks.completed if is_finished_job else []
 
 
 def _global_slots(view: View, service: Service) -> list[SlotKey]:

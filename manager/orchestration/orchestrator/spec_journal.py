@@ -132,6 +132,13 @@ def undone(
     return _appending(view, before, after, entries, entry)
 
 
+def converted(view: View, before: Service, job: Service) -> tuple[Change, ...]:
+    """Return the change for a service that becomes a job. The job takes over its entry."""
+    *entries, entry = entries_of(view, before)
+    entry = replace(entry, digest=spec_digest(job.spec), outcome=Outcome.TRYING)
+    return _storing(view, job, (*entries, entry))
+
+
 def marked(view: View, service: Service, outcome: Outcome) -> tuple[Change, ...]:
     """Return the change for what a rollout has found out about the present spec.
 

@@ -1,8 +1,11 @@
 """Services without a restart policy that exited once and were converted to jobs. Pure."""
 
+from datetime import datetime
+
 from msgspec.structs import replace
 
 from shoal.model.defaults import is_job
+from shoal.model.objects import KeyedObject
 from shoal.model.spec.service import GlobalJob, ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import RestartPolicy
 
@@ -10,6 +13,22 @@ ONE_SHOT_LABEL = "io.shoal.one-shot"
 """Service label that Shoal sets (`true`): The service [ran
 once](docs/reference/compose-keys.md#services-that-run-once), so later deploys keep it a job.
 """
+BECAME_JOB = "a job, since it exited with status 0; add restart: always to keep it running"
+
+
+class ServiceUptime(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Whether a service has proved to be a server, keyed by service ID.
+
+    A rollout writes it with each service that it creates, so those from before 0.6 have none.
+
+    Attributes:
+        noted_at: since when the leader sees a task that is about to prove it.
+    """
+
+    table = "service-uptime"
+
+    is_server: bool = False
+    noted_at: datetime | None = None
 
 
 def job_mode(mode: ServiceMode) -> ServiceMode:

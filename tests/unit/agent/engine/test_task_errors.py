@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agent.engine.health.health_check import Health
+from agent.runtime.runtime import Exit
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
 from agent.task import state_machine
 from agent.task.manager import TaskManager
@@ -81,3 +82,19 @@ async def test_job_completes_although_its_secrets_are_not_removed(tmp_path: Path
         await bench.process.kill(bench.container.id, TERM)
         await asyncio.sleep(1)
         assert manager.status.state is TaskState.COMPLETE
+
+
+@pytest.mark.parametrize("signal", ["", "TERM", "INT"])
+@in_virtual_time
+async def test_exit_with_0_after_a_signal_of_a_user_is_reported_as_a_manual_stop(
+    tmp_path: Path, signal: str
+) -> None:
+    bench = Bench(tmp_path)
+    async with managed(bench) as manager:
+        if signal:
+            bench.process.kill = AsyncMock()
+            await bench.lifecycle.kill(bench.container, signal)
+        bench.process.ended.set_result(Exit(code=0, finished_at=bench.process.clock.now()))
+        await asyncio.sleep(5)
+        assert manager.status.state is TaskState.COMPLETE
+        assert manager.status.message == (Why.STOPPED_BY_HAND().text if signal else "finished")

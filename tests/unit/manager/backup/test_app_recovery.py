@@ -10,6 +10,7 @@ from manager.apps.records.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.control.credentials import registry_auth_of
+from manager.lifecycle.one_shots import is_on_probation
 from manager.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
@@ -105,6 +106,20 @@ async def test_removed_app_gets_the_definition_of_the_chosen_time(place) -> None
         undone = await own.apps.restore(backup=(await own.apps.restored()).undo)
         assert [volume.name for volume in undone.volumes] == ["shop_db", "shop_files"]
         assert own.apps.content("shop_db") == "later rows"
+
+
+@with_place
+async def test_restored_service_may_become_a_job_only_if_it_could_before(place) -> None:
+    async with defined_apps(place) as old:
+        await old.deploy("services: {server: {image: web}}")
+        await asyncio.sleep(HOUR)
+        await old.deploy("services: {server: {image: web}, young: {image: web}}")
+        await old.schedule()
+    place.hand_over()
+    async with defined_apps(place) as new:
+        assert (await new.recover()).succeeded
+        services = map(new.apps.cluster.service, ("server", "young"))
+        assert [is_on_probation(new.memory, service) for service in services] == [False, True]
 
 
 @with_place

@@ -81,6 +81,7 @@ RELEASED = {
     "dockerexec: unhealthy container; its image is damaged": Why.STOPPED_DAMAGED(
         detail="its image is damaged"
     ),
+    "finished after a manual stop or signal": Why.STOPPED_BY_HAND(),
     "starting: copied 3 files": Why.STARTING_PROGRESS(detail="copied 3 files"),
     "unhealthy container": Why.UNHEALTHY(),
     "its last health check has failed": Why.CHECK_FAILED(),

@@ -117,6 +117,7 @@ def test_task_wakes_its_service_only_on_relevant_changes() -> None:
     keys = woken(dead, service)
     modes = {"replicated", "global", "jobs", "timetable"}
     assert modes | {
+        "uptimes",
         "standby",
         "app rollbacks",
         "update",
