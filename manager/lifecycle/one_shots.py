@@ -45,8 +45,8 @@ def becomes_job(view: View, service: Service, tasks: Iterable[Task], now: dateti
         any(_reports_manual_stops(view, task) for task in finished)
         and is_on_probation(view, service)
         and _is_from_rollout(view, service)
-        and not _is_reachable(service.spec)
-        and not _is_member(view, service)
+        and not is_reachable(service.spec)
+        and not is_member(view, service)
     )
 
 
@@ -104,13 +104,15 @@ def _is_from_rollout(view: View, service: Service) -> bool:
     return writers[-1:] == [Writer.ROLLOUT]
 
 
-def _is_reachable(spec: ServiceSpec) -> bool:
+def is_reachable(spec: ServiceSpec) -> bool:
+    """Whether the service has a published port or a route."""
     routes = routes_of(spec)
     has_ports = endpoint_of(spec).ports or address_ports(spec.labels)
     return bool(has_ports or routes.routers or routes.backends)
 
 
-def _is_member(view: View, service: Service) -> bool:
+def is_member(view: View, service: Service) -> bool:
+    """Whether the service is certainly the member of a cluster."""
     if (group := group_of(view, service.spec)) is None:
         return False
     others = view.services_of_app(app_of(service.spec.labels))

@@ -1,11 +1,12 @@
 """Starts or restarts the services of an app in their `depends_on` order. Adds no version."""
 
 import asyncio
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.apps.commands.ended_choice import EndedChoice, choose_ended
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.history_store import read_history
@@ -15,11 +16,14 @@ from manager.apps.rollout.service_writer import StartWriter
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
 from manager.apps.rollout.states import Rollout, States
-from manager.apps.rollout.wording import progress_of
+from manager.apps.rollout.wording import failure_of, progress_of
 from manager.apps.specs.service_specs import with_force_update
+from manager.apps.specs.service_watch import blaming
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
+from manager.lifecycle.ended_services import is_server
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -53,9 +57,19 @@ class Start:
         self._operations = operations
         self._memory = view = operations.memory
         self._app = app
-        writer = StartWriter(operations, clock, app)
+        named = named_services(view, app, names)
+        needed = _with_dependencies(view, app, named)
+        # A restart replaces the tasks of the named services anyway, and runs no job.
+        others = [
+            service
+            for name, service in needed.items()
+            if not restarts or is_stopped(view, service) or name not in named
+        ]
+        self._ended = choose_ended(view, others, named if names and not restarts else ())
+        writer = StartWriter(operations, clock, app, self._ended.completed)
         self._steps = steps = {
-            s.spec.name: s for s in _steps(view, app, names, restarts=restarts)
+            step.spec.name: step
+            for step in _steps(view, app, named, needed, self._ended, restarts=restarts)
         }
         groups, timers = member_groups(view, steps), RolloutTimers(id=RolloutTimers.id_for(app))
         rollout = Rollout(steps=steps, groups=groups, timeout=timeout, began_at=clock.now())
@@ -79,7 +93,7 @@ class Start:
         error, lines = "", ProgressLines(send)
         steps = self._steps.values()
         restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
-        for notice in ended_hold_notices(self._memory, restarted):
+        for notice in (*ended_hold_notices(self._memory, restarted), *self._ended.notices):
             await send(DeployEvent(notice=notice))
         try:
             with self._memory.woken_by(Service, Task) as changed:
@@ -114,6 +128,7 @@ class Start:
             for s in states.values()
             if s.failure
         )
+        failures += tuple(self._exited_servers())
         changed = any(step.action is not Action.KEEP for step in self._steps.values())
         if failures and not error:
             error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"
@@ -137,6 +152,17 @@ class Start:
             failures=(*failures, *self._overdue),
         )
 
+    def _exited_servers(self) -> Iterator[ServiceFailure]:
+        """Yield the started servers that have exited with 0, which a deploy would accept."""
+        view = self._memory
+        for name, state in self._shell.states.services.items():
+            service = view.service_named(name)
+            if service is None or state.phase is not Phase.SUCCEEDED:
+                continue
+            if (exited := readiness_of(view, service).completed) and is_server(view, service):
+                trouble = blaming(view, exited[0], "exited with status 0, and is not running")
+                yield failure_of(short_name(service.spec), trouble, "")
+
 
 def _progress(step: ServiceStep, now: StepState) -> Progress:
     words = {"Updating": "Restarting", "Updated": "Restarted"}
@@ -144,23 +170,33 @@ def _progress(step: ServiceStep, now: StepState) -> Progress:
     return progress_of(short_name(step.spec), now.phase, word, now.detail)
 
 
+def _with_dependencies(view: View, app: str, named: Collection[str]) -> dict[str, Service]:
+    """Return the named services and all that they depend on, dependencies first."""
+    services, waits, needed = named_services(view, app, ()), dependencies(view, app), set(named)
+    for name in reversed(waits):
+        if name in needed:
+            needed.update(dependency.service for dependency in waits[name])
+    return {name: services[name] for name in waits if name in needed}
+
+
 def _steps(
-    view: View, app: str, names: Collection[str], *, restarts: bool
+    view: View,
+    app: str,
+    named: Collection[str],
+    services: Mapping[str, Service],
+    ended: EndedChoice,
+    *,
+    restarts: bool,
 ) -> Iterator[ServiceStep]:
-    """Yield a step for each named service, and for the stopped ones that they depend on.
+    """Yield a step for each named service, and for the others that are stopped or have ended.
 
     Sleeping services are woken. A restart skips jobs, and sidecars that get new tasks with
     their owners anyway.
     """
-    named, waits = named_services(view, app, names), dependencies(view, app)
-    services, needed = named_services(view, app, ()), set(named)
-    for name in reversed(waits):
-        if name in needed:
-            needed.update(dependency.service for dependency in waits[name])
-    actions, history = {}, read_history(view, app)
-    for name in filter(needed.__contains__, waits):
-        spec = services[name].spec
-        if is_stopped(view, services[name]) or is_asleep(view, services[name]):
+    actions, history, waits = {}, read_history(view, app), dependencies(view, app)
+    for name, service in services.items():
+        spec, has_ended = service.spec, name in ended.failed or name in ended.completed
+        if has_ended or is_stopped(view, service) or is_asleep(view, service):
             actions[name] = Action.CREATE
         elif name in named and not is_job(spec):
             follows = any(owner in named for owner in owner_names(spec))

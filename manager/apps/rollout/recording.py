@@ -11,6 +11,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
+from manager.apps.rollout.service_stops import is_exited_server
 from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
@@ -65,7 +66,8 @@ def new_rollout(
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)
-        or any(step.action is not Action.KEEP for step in plan.services),
+        or any(step.action is not Action.KEEP for step in plan.services)
+        or (starts and any(is_exited_server(view, step.before) for step in plan.services)),
         ingress_email=intent.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
     )

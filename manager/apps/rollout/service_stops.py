@@ -1,22 +1,27 @@
 """The changes that stop and start a service. Pure.
 
 Each includes a write of the service. That wakes the deciders, has the caller's rights checked,
-and enters the audit log. It also drops the status of a rolling update, whose tasks are gone,
-and makes a cron job skip the runs that it has missed.
+and enters the audit log. For a stopped service, it also drops the status of a rolling update,
+whose tasks are gone, and makes a cron job skip the runs that it has missed.
 """
 
 from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.slots import unreachable
+from manager.apps.rollout.scaling import still_updating
+from manager.lifecycle.ended_services import starts_with_deploy
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
+from manager.orchestration.orchestrator.slots import OutdatedTasks, slot_key_of, unreachable
 from manager.store.keyed_changes import delete, put
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update
+from shoal.model.defaults import restart_rule
 from shoal.model.errors import FailedPrecondition
-from shoal.model.ids import ServiceID
+from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 
@@ -30,12 +35,54 @@ def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
 
 def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
     """Return the changes that store the service and start it."""
+    _check_no_server_run(view, service)
+    return _written(service, now), *delete(view, ServiceStop, service.id)
+
+
+def starting_again(
+    view: View, service: Service, now: datetime, ids: IdSource, *, completed: bool
+) -> tuple[Change, ...]:
+    """Return the changes that start a service if it is stopped, and fill its ended slots.
+
+    Slots whose tasks have exited with 0 are filled only with `completed`. Running tasks stay,
+    and so do the ended ones with their logs.
+    """
+    tasks = readiness_of(view, service)
+    ended = (*tasks.given_up, *(tasks.completed if completed else ()))
+    if not ended:
+        return starting(view, service, now) if is_stopped(view, service) else ()
+    _check_no_server_run(view, service)
+    started = replace(service, updated_at=now)
+    if restart_rule(service.spec).max_attempts:  # they are counted for each spec version
+        renewed = replace(started, spec_version=service.spec_version + 1)
+        started = still_updating(view, service, renewed)
+    if is_stopped(view, service) or _is_paused_for_nothing(view, service):
+        started = replace(started, update=None, update_status=None)
+    make = TaskMaker(view, started, now, ids)
+    created = (make.create(slot_key_of(task), reason="started again") for task in ended)
+    return Update(started), *delete(view, ServiceStop, service.id), *created
+
+
+def is_exited_server(view: View, service: Service | None) -> bool:
+    """Whether a deploy starts the service although it is unchanged, as it has exited with 0."""
+    return service is not None and starts_with_deploy(
+        view, service, readiness_of(view, service).completed
+    )
+
+
+def _is_paused_for_nothing(view: View, service: Service) -> bool:
+    """Whether the service's update is paused, and has no old task left to protect."""
+    outdated, tasks = OutdatedTasks(view, service), view.tasks_of_service(service.id)
+    has_old_task = any(task.wanted and outdated.includes(task) for task in tasks)
+    return update_state(service) in PAUSED and not has_old_task
+
+
+def _check_no_server_run(view: View, service: Service) -> None:
     if run := server_run(view, service):
         raise FailedPrecondition(
             f"the one-off task {run} runs the program of {short_name(service.spec)} on the same"
             " data: end that `shoal run` first"
         )
-    return _written(service, now), *delete(view, ServiceStop, service.id)
 
 
 def has_stopped(view: View, task: Task) -> bool:

@@ -5,7 +5,7 @@ dead client or manager blocks nothing. A started write completes even if its tas
 because other users' writes may share its transaction.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
@@ -17,7 +17,7 @@ from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
-from manager.apps.rollout.service_stops import starting, stopping
+from manager.apps.rollout.service_stops import starting, starting_again, stopping
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.control.credentials import registry_auth_of, seal_registry_auth
@@ -276,7 +276,16 @@ class ServiceWriter:
 
 
 class StartWriter(ServiceWriter):
-    """Starts a service for the action `create`, and replaces its tasks for `update`."""
+    """Starts a service for the action `create`, and replaces its tasks for `update`.
+
+    The services in `repeated` also start if they have exited with 0.
+    """
+
+    def __init__(
+        self, operations: Operations, clock: Clock, app: str, repeated: Container[str] = ()
+    ) -> None:
+        super().__init__(operations, clock, app)
+        self._repeated = repeated
 
     @override
     async def apply(self, step: ServiceStep) -> None:
@@ -297,7 +306,8 @@ class StartWriter(ServiceWriter):
                 return (Update(restarted),)
             if is_asleep(view, service):
                 return waking(view, service.id, "it was started", now).changes
-            return starting(view, service, now) if is_stopped(view, service) else ()
+            completed = step.spec.name in self._repeated
+            return starting_again(view, service, now, self._operations.ids, completed=completed)
 
         if step.action is not Action.KEEP:
             await self.commit(lambda: Group(decide(), "started"))

@@ -13,6 +13,7 @@ from manager.apps.records.journal_outcomes import with_outcomes
 from manager.apps.records.outcomes import marking_steps, with_verdict
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
+from manager.apps.rollout.service_stops import is_exited_server, starting_again
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
@@ -78,6 +79,20 @@ class RolloutWriter(ServiceWriter):
         elif reason := lost_rights(self._memory, self._rollout):
             raise Conflict(reason)
         super().check_current()
+
+    @override
+    async def apply(self, step: ServiceStep) -> None:
+        def decide() -> Group:
+            view, now, ids = self._memory, self._clock.now(), self._operations.ids
+            service = view.service_named(step.spec.name)
+            if service is None or not is_exited_server(view, service):
+                return Group(())
+            return Group(starting_again(view, service, now, ids, completed=True), "started")
+
+        await super().apply(step)
+        keeps_tasks = self._starts and not step.replaces_tasks
+        if keeps_tasks and is_exited_server(self._memory, step.before):
+            await self.commit(decide)
 
     @override
     def _entering(

@@ -7,6 +7,7 @@ from manager.apps.status.canaries import running_canary
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.ingress.traefik_service import active_settings
+from manager.lifecycle.ended_services import why_not_started
 from manager.orchestration.orchestrator.cron_jobs import planned_run, run_start
 from manager.orchestration.orchestrator.readiness import (
     NO_NODE,
@@ -35,7 +36,7 @@ from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.one_shot import BECAME_JOB, is_one_shot
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import (
     image_of,
     ingress_ports,
@@ -106,6 +107,7 @@ def service_status(
         message=message,
         running=running,
         down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
+        has_ended=_has_ended(view, service, tasks),
         desired=tasks.desired,
         canary=running_canary(view, service),
         scaling=scaling_status(view, service),
@@ -114,6 +116,13 @@ def service_status(
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
     )
+
+
+def _has_ended(view: View, service: Service, tasks: Readiness) -> bool:
+    if is_job(service.spec) or not app_of(service.spec.labels):
+        return False
+    has_exited = bool(tasks.completed) and not why_not_started(view, service, tasks.completed)
+    return has_exited or bool(tasks.given_up)
 
 
 def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from shlex import quote
 
 from msgspec import Struct
 
@@ -21,9 +22,11 @@ from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.defaults import endpoint_of, ingress_ports, is_job
+from shoal.model.defaults import endpoint_of, ingress_ports, is_job, job_schedule
 from shoal.model.objects import Task
+from shoal.model.spec.service import ServiceSpec
 
 ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
@@ -213,4 +216,11 @@ def _outlook(trouble: Trouble) -> str:
         rollout if standing.is_rolling_out else "",
         _AUTOSCALED if trouble.cause.kind is ProblemKind.NO_ROOM and is_autoscaled else "",
         "The restart policy allows no more attempts" if tasks.given_up else "",
+        _how_to_start(standing.service.spec) if tasks.given_up else "",
     )
+
+
+def _how_to_start(spec: ServiceSpec) -> str:
+    if not (app := app_of(spec.labels)) or job_schedule(spec):
+        return ""
+    return f"Run `shoal app start {quote(f'{app}/{short_name(spec)}')}` to start it again"

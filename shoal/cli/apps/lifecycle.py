@@ -17,7 +17,7 @@ from shoal.model.errors import InvalidArgument
 
 _COMMANDS = (
     ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and volumes"),
-    ("start", APP_START, "Starting", "start what was stopped, in the order of depends_on"),
+    ("start", APP_START, "Starting", "start what is stopped or has ended, in dependency order"),
     ("restart", APP_RESTART, "Restarting", "replace the tasks, as a rolling update does"),
 )
 

@@ -215,6 +215,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
         state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
             `paused`, `failing`, `waiting`, `stopping` or `stopped`; `message` says why.
         down: it should have running tasks, but has none. Never true for a job.
+        has_ended: it has a task that is not restarted, and that a start of its app replaces.
         running: tasks that run and are healthy; of a job, those that have completed.
         urls: where the ingress serves it; none while the ingress is off.
         ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
@@ -235,6 +236,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     urls: tuple[str, ...] = ()
     ports: tuple[str, ...] = ()
     down: bool = False
+    has_ended: bool = False
     canary: CanaryStatus | None = None
     scaling: ScalingStatus | None = None
     next_run: datetime | None = None

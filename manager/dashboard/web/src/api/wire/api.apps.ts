@@ -65,6 +65,7 @@ export interface ServiceStatus {
   Urls?: string[];
   Ports?: string[];
   Down?: boolean;
+  HasEnded?: boolean;
   Canary?: CanaryStatus | null;
   Scaling?: ScalingStatus | null;
   NextRun?: string | null;

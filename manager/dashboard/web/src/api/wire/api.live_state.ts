@@ -113,6 +113,7 @@ export interface ServiceRow {
   Version: number;
   UpdatedAt: string;
   CanRollBack: boolean;
+  HasEnded: boolean;
   Rollout: RolloutRow | null;
   Scaling: ScalingStatus | null;
   Canary: string;

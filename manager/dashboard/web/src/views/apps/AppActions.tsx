@@ -35,8 +35,8 @@ export function AppActions(app: App) {
       {services.length > 0 && <RunCommand {...app} />}
       {change(
         "Start",
-        stopped.length > 0,
-        "This starts the stopped services, in the order of their dependencies.",
+        stopped.length > 0 || services.some(({ HasEnded }) => HasEnded),
+        "This starts the services that are stopped or have ended, in the order of their dependencies.",
         "primary",
       )}
       {change("Restart", isUp, "This replaces every task, using each service's update settings.")}
