@@ -48,7 +48,7 @@ LOOPS = {
     "journal": "Worker._keep_journal Worker._save",
     "cluster network": "Worker._keep_network",
     "ingress": "ProxyTasks.run RouteApplier._configure drop_stalled_clients"
-    " HeldConnections.serve",
+    " RouteApplier._watch_progress HeldConnections.serve",
     "task": "TaskManager._run_step",
     "floating IP": "PeerUpdater.run PeerUpdater._step PeerUpdater._watch_priority"
     " PeerUpdater._watch_rival PeerUpdater._watch_holder PeerUpdater._watch_traefik",

@@ -375,6 +375,13 @@ class EngineController:
             container.task_over = True
             await self._engine.lifecycle.stop(container, 0)
 
+    async def kill_hung(self, failure: str) -> None:
+        """Kill the container as `kill` does; raise `Crashed` if its node may restart it."""
+        if (container := self.find_container()) is not None:
+            container.task_over = True
+            await self._crashes.stop(container, failure, seconds=0)
+            await self._after_step(container, failure)
+
     async def remove(self) -> None:
         await self._free()
         container = self.find_container()

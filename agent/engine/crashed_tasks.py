@@ -48,10 +48,12 @@ class CrashedTask:
             return False
         return not (self._was_healthy and self.may_restart(container))
 
-    async def stop(self, container: Container, failure: str) -> None:
+    async def stop(
+        self, container: Container, failure: str, seconds: int | None = None
+    ) -> None:
         """Stop a container that has failed. For a local restart, that counts as a crash."""
         is_own_stop = container.state.running and not container.record.stopped_by_hand
-        await self._engine.lifecycle.stop(container)
+        await self._engine.lifecycle.stop(container, seconds)
         if is_own_stop and self.may_restart(container):
             container.change(stopped_by_hand=False)
             if failure:  # the next agent must not take its exit code 0 for a success

@@ -149,6 +149,11 @@ class RouteApplier:
         self._container = container
         self._notify()
 
+    def watch_again(self) -> None:
+        """Forget that Traefik was stuck; call it once that process has ended."""
+        self.why_stuck = ""
+        self._notify()
+
     async def next_change(self) -> None:
         await self._changed.wait()
 
@@ -186,7 +191,7 @@ class RouteApplier:
     async def _watch_progress(self) -> None:
         """Detect a stuck Traefik. A reload needs CPU time for this agent too."""
         timer: ReloadTimer | None = None
-        while timer is None or not timer.is_stuck():
+        while True:
             loads = self._loads
             await (asyncio.sleep(1) if self.serves_old_routes else self.next_change())
             if self.serves_old_routes and self._loads == loads:
@@ -194,8 +199,9 @@ class RouteApplier:
                 timer.tick()
             else:
                 timer = None
-        self.why_stuck = _NOT_LOADED
-        self._notify()
+            if timer is not None and timer.is_stuck():
+                self.why_stuck, timer = _NOT_LOADED, None
+                self._notify()
 
     async def _configure(self) -> None:
         while True:
@@ -225,7 +231,7 @@ class RouteApplier:
     async def _keep_asking(self, pid: int, traefik: TraefikClient) -> None:
         """Have Traefik killed if it hangs, and write its file again if it loses its routes."""
 
-        def may_kill() -> bool:  # only a manager replaces it; reloads have their own timer
+        def may_kill() -> bool:  # a new Traefik needs the routes; reloads have their own timer
             return self.wanted is not None and not self.is_starting and not self.is_behind
 
         while True:

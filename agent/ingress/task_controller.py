@@ -23,7 +23,7 @@ from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bin
 from agent.ingress.route_applier import MOUNTED, RouteApplier
 from agent.ingress.traefik_binary import find_program
 from agent.ingress.traefik_config import DIRECTORY, flags_with
-from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from agent.runtime.task_controller import ContainerState, Crashed, RuntimeFailure
 from shoal.common.aio.concurrent import first_error
 from shoal.common.linux.programs import NOBODY
 from shoal.model.assignment import AssignedTask
@@ -130,6 +130,12 @@ class ProxyController:
         ended = await self._until(
             lambda: proxy.abandoned or bool(proxy.why_stuck), self._engine.wait
         )
+        if ended is None and proxy.why_stuck:
+            try:
+                await self._engine.kill_hung(proxy.why_stuck)
+            except Crashed:
+                proxy.watch_again()
+                raise
         if ended is None:  # failing makes the routing mesh use nodes with current routes
             await self._fail(proxy.why_stuck or _OLD_MANAGER)
         return bool(ended)

@@ -95,6 +95,8 @@ def test_worker_restarts_an_app_and_its_ingress_until_it_boots(site):
     eventually(lambda: cluster.docker("w1", *hooks).split(), ["hook", "hook"].__eq__)
     cluster.docker("w1", "kill", traefik)
     await_restarts(cluster, traefik, 1)
+    os.kill(pid_of(cluster, "w1", INGRESS), signal.SIGSTOP)  # the agent kills it for hanging
+    await_restarts(cluster, traefik, 2)
 
     pids = [pid_of(cluster, "w1", name) for name in (WEB, INGRESS)]
     cluster.sandbox("stop", "w1")
@@ -102,7 +104,7 @@ def test_worker_restarts_an_app_and_its_ingress_until_it_boots(site):
         os.kill(pid, signal.SIGKILL)
     cluster.sandbox("start", "w1")
     cluster.kill_agent("w1")  # during the delay
-    await_restarts(cluster, traefik, 2)
+    await_restarts(cluster, traefik, 3)
     await_restarts(cluster, web, 2)
     assert cluster.docker("w1", "port", web) == ports
 
