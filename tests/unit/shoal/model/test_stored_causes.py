@@ -149,6 +149,7 @@ RELEASED = {
     "node w1 is shutting down": Why.SHUTTING_DOWN("w1"),
     "its node could not start it: no progress": Why.STALLED(detail="no progress"),
     "ended": Why.ENDED(),
+    "not healthy yet; it keeps running, because it may be migrating data": Why.SLOW_START(),
     "replacing all tasks at once": Why.AT_ONCE(),
     "stands by in case its successor fails": Why.STANDS_BY(),
     "update; the old task stops once this one is prepared": Why.IMAGE_FIRST(),
