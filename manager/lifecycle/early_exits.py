@@ -7,11 +7,12 @@ waiting. An update gets no such time: its dependencies were up before.
 from collections.abc import Sequence
 from datetime import timedelta
 
+from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.lifecycle.first_starts import has_slow_start, is_starting_slowly
 from manager.serving import is_deployed_app
 from manager.start_failures import start_error
 from manager.view import View
-from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.objects import Service, Task
 
 DEPENDENCY_START = timedelta(minutes=2)
@@ -48,18 +49,10 @@ def awaits_import(view: View, service: Service) -> bool:
     return has_slow_start(view, _dependencies_of_new(view, service))
 
 
-def _dependencies_of_new(view: View, service: Service) -> set[str]:
+def _dependencies_of_new(view: View, service: Service) -> list[str]:
     """Return the direct and indirect dependencies; none if the service was ever updated."""
     app = app_of(service.spec.labels)
     is_new = service.previous_spec is None and service.update_status is None
     if not is_new or not is_deployed_app(view, app):
-        return set()
-    newest = max(view.all_keyed(AppVersion, app), key=lambda one: one.number, default=None)
-    depends_on = newest.depends_on if newest is not None else {}
-    found: set[str] = set()
-    left = [service.spec.name]
-    while left:
-        new = depends_on.get(left.pop(), {}).keys() - found
-        found |= new
-        left += new
-    return found
+        return []
+    return all_dependencies(stored_dependencies(view, app), service.spec.name)

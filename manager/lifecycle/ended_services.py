@@ -4,13 +4,14 @@ With `restart: "no"` or `on-failure`, it may be a server that was told to exit, 
 must not run twice on its data. A job never starts again once it has completed.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
+from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.lifecycle.job_reruns import why_not_again
-from manager.lifecycle.one_shots import is_member, is_reachable
+from manager.lifecycle.one_shots import is_certain_member, is_reachable
 from manager.view import View
 from shoal.model.apps.one_shot import ServiceUptime
-from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job
 from shoal.model.objects import Service, Task
 from shoal.model.stored_causes import Why, parse_cause
@@ -18,11 +19,11 @@ from shoal.model.stored_causes import Why, parse_cause
 
 def is_server(view: View, service: Service) -> bool:
     """Whether the service's settings, or those of its app, show that it must keep running."""
-    name = service.spec.name
+    name, waits = service.spec.name, stored_dependencies(view, app_of(service.spec.labels))
     return not is_job(service.spec) and (
         is_reachable(service.spec)
-        or any(waits.get(name) == "service_healthy" for waits in _waits(view, service).values())
-        or is_member(view, service)
+        or any(of_one.get(name) == "service_healthy" for of_one in waits.values())
+        or is_certain_member(view, service)
     )
 
 
@@ -43,13 +44,6 @@ def why_not_started(view: View, service: Service, completed: Sequence[Task]) -> 
 
 
 def _why_not_twice(view: View, service: Service) -> str:
-    waits, names = _waits(view, service), [service.spec.name]
-    for name in names:
-        names += [other for other in waits.get(name, ()) if other not in names]
-    return why_not_again(view, service, filter(None, map(view.service_named, names[1:])))
-
-
-def _waits(view: View, service: Service) -> Mapping[str, Mapping[str, str]]:
-    versions = view.all_keyed(AppVersion, app_of(service.spec.labels))
-    last = max(versions, key=lambda version: version.number, default=None)
-    return last.depends_on if last is not None else {}
+    waits = stored_dependencies(view, app_of(service.spec.labels))
+    names = all_dependencies(waits, service.spec.name)
+    return why_not_again(view, service, filter(None, map(view.service_named, names)))

@@ -46,7 +46,7 @@ def becomes_job(view: View, service: Service, tasks: Iterable[Task], now: dateti
         and is_on_probation(view, service)
         and _is_from_rollout(view, service)
         and not is_reachable(service.spec)
-        and not is_member(view, service)
+        and not is_certain_member(view, service)
     )
 
 
@@ -111,7 +111,7 @@ def is_reachable(spec: ServiceSpec) -> bool:
     return bool(has_ports or routes.routers or routes.backends)
 
 
-def is_member(view: View, service: Service) -> bool:
+def is_certain_member(view: View, service: Service) -> bool:
     """Whether the service is certainly the member of a cluster."""
     if (group := group_of(view, service.spec)) is None:
         return False

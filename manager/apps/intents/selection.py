@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency, in_order
 from manager.apps.records.history import History
-from manager.apps.records.versions import missing_app, stored_versions
+from manager.apps.records.versions import missing_app
+from manager.lifecycle.dependencies import stored_dependencies
 from manager.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
@@ -29,8 +30,7 @@ def named_services(view: View, app: str, names: Collection[str]) -> dict[str, Se
 def dependencies(view: View, app: str) -> dict[str, tuple[Dependency, ...]]:
     """Return the dependencies of each service, with dependencies before their dependents."""
     names = sorted(service.spec.name for service in view.services_of_app(app))
-    stored = next((version.depends_on for version in stored_versions(view, app)[-1:]), {})
-    return in_order(names, stored)
+    return in_order(names, stored_dependencies(view, app))
 
 
 def for_running_release(history: History, name: str, wait: Dependency) -> Dependency:

@@ -10,6 +10,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import as_one_off, named
 from manager.apps.state.app_state import AppState
+from manager.lifecycle.dependencies import all_dependencies
 from manager.lifecycle.job_reruns import has_missed_replacement, why_not_again
 from manager.orchestration.orchestrator.readiness import finished_run
 from manager.orchestration.orchestrator.slots import has_same_tasks
@@ -115,10 +116,11 @@ class Reruns:
         return list(filter(None, map(self._draft.service_named, self._under(name))))
 
     def _under(self, name: str) -> list[str]:
-        found = [name]
-        for one in found:
-            found += [wait.service for wait in self._waits[one] if wait.service not in found]
-        return found[1:]
+        return all_dependencies(self._awaited, name)
+
+    @cached_property
+    def _awaited(self) -> dict[str, list[str]]:
+        return {name: [wait.service for wait in waits] for name, waits in self._waits.items()}
 
     @cached_property
     def _asked_for(self) -> tuple[str, ...]:
