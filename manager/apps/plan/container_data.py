@@ -1,6 +1,6 @@
 """Asks nodes which data outside volumes a command would lose, before it ends containers."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlencode
 
 from msgspec.structs import replace
@@ -32,12 +32,12 @@ async def restart_risks(
 ) -> tuple[RiskyChange, ...]:
     """Return the risks of stopping or restarting services, and so their sidecars."""
     ending = (one for owner in named for one in (owner, *view.sidecars_of(owner.spec.name)))
-    services = list({service.id: service for service in ending}.values())
-    found = await _data_at_risk(view, services, ask)
+    specs: dict[str, ServiceSpec] = {service.id: service.spec for service in ending}
+    found = await _data_at_risk(view, specs, ask)
     return tuple(
-        _risk(service.spec, _replacement(service.spec, found[service.id]))
-        for service in services
-        if service.id in found
+        _risk(spec, _replacement(spec, found[key]))
+        for key, spec in specs.items()
+        if key in found
     )
 
 
@@ -53,12 +53,12 @@ async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> De
         if step.before is not None and (_deletes_containers(step) or step.replaces_tasks)
     }
     # The new labels count, so that the deploy that turns the warning off prints none.
-    services = [
-        replace(before, spec=replace(before.spec, labels=step.spec.labels))
-        for step, before in steps.values()
-    ]
+    specs = {
+        key: replace(before.spec, labels=step.spec.labels)
+        for key, (step, before) in steps.items()
+    }
     warnings, risks = list(plan.warnings), list(plan.risks)
-    for service_id, found in (await _data_at_risk(view, services, ask)).items():
+    for service_id, found in (await _data_at_risk(view, specs, ask)).items():
         step, _ = steps[service_id]
         if _deletes_containers(step):
             text = (
@@ -92,12 +92,10 @@ def _replacement(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
 
 
 async def _data_at_risk(
-    view: View, services: Iterable[Service], ask: AskAgent
+    view: View, services: Mapping[str, ServiceSpec], ask: AskAgent
 ) -> dict[str, list[FoundData]]:
     """Return the data in running containers by service ID, as far as nodes respond."""
-    specs: dict[str, ServiceSpec] = {
-        service.id: service.spec for service in services if rule.is_checked(view, service.spec)
-    }
+    specs = {key: spec for key, spec in services.items() if rule.is_checked(view, spec)}
     of_nodes: dict[NodeID, set[str]] = {}
     for service_id in specs:
         for node in _nodes_to_ask(view, ServiceID(service_id)):
