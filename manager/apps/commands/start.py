@@ -66,6 +66,8 @@ class Start:
             if not restarts or is_stopped(view, service) or name not in named
         ]
         self._ended = choose_ended(view, others, named if names and not restarts else ())
+        # They had completed before, as certbot does with its port, and may do so again.
+        self._may_complete = self._ended.completed - set(named if names else ())
         writer = StartWriter(operations, clock, app, self._ended.completed)
         self._steps = steps = {
             step.spec.name: step
@@ -157,7 +159,11 @@ class Start:
         view = self._memory
         for name, state in self._shell.states.services.items():
             service = view.service_named(name)
-            if service is None or state.phase is not Phase.SUCCEEDED:
+            if (
+                service is None
+                or state.phase is not Phase.SUCCEEDED
+                or name in self._may_complete
+            ):
                 continue
             if (exited := readiness_of(view, service).completed) and is_server(view, service):
                 trouble = blaming(view, exited[0], "exited with status 0, and is not running")

@@ -103,6 +103,16 @@ def test_start_fails_if_the_server_ends_again(status, said):
 
 
 @simulated
+async def test_start_of_the_app_accepts_a_service_with_a_port_that_always_completes(shop):
+    await shop.deploy(project(web=WEB))
+    await end(shop, "web", EXIT_0)
+    shop.start_fault = lambda _: EXIT_0
+    await stop(shop)
+    assert (await start(shop)).succeeded
+    assert not (await start(shop, "web")).succeeded
+
+
+@simulated
 async def test_start_waits_for_an_ended_dependency(shop: AppCluster):
     services = {"db": DB | NO, "web": after("web", "db") | NO, "other": {"image": "x", **NO}}
     await shop.deploy(project(**services) | VOLUMES)
