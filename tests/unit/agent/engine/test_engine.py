@@ -47,6 +47,9 @@ class Host:
     async def release(self, owner: str) -> None:
         return
 
+    async def layers(self, image: str) -> list[Path]:
+        return []
+
     def find(self, text: str) -> None:
         raise NotFound(f"No such image: {text}")
 

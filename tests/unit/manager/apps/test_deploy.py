@@ -79,12 +79,13 @@ async def test_deploy_rejects_changes_to_foreign_or_immutable_objects(shop: AppC
 
 @simulated
 async def test_deploy_waits_for_each_depends_on_condition(shop: AppCluster) -> None:
+    data = {"type": "volume", "source": "data", "target": "/data"}
     document = project(
         db="slow",
         cache=after("cache", "db", "started"),
-        migrate=after("job", "db"),
+        migrate=after("job", "db") | {"volumes": [data]},  # so it runs only once
         web=after("web", "migrate", "completed_successfully"),
-    )
+    ) | {"volumes": {"data": {}}}
     assert (await shop.deploy(document)).succeeded
     began = shop.service("db").created_at
     created = [shop.service(name).created_at - began for name in ("cache", "migrate", "web")]

@@ -52,7 +52,7 @@ async def test_push_is_deployed_after_the_next_poll(cluster: GitCluster) -> None
 async def test_idle_sources_share_a_poll_and_write_nothing(cluster: GitCluster) -> None:
     first, second = await cluster.add(), await cluster.add("wiki")
     assert first.deploy_key == second.deploy_key
-    await asyncio.sleep(100)
+    await asyncio.sleep(1900)  # past the writes that follow a first deploy
     revision, cluster.git.jobs = cluster.memory.revision, []
     await asyncio.sleep(600)
     assert cluster.memory.revision == revision
