@@ -6,6 +6,7 @@ because nobody checks it: only DNS, virtual IPs, published ports and the ingress
 """
 
 from manager.capabilities import managers_have
+from manager.lifecycle.service_data import has_data
 from manager.serving import gets_requests, is_deployed_app, is_down, is_wanted_and_running
 from manager.view import View, adopted_volumes, is_shutting_down
 from shoal.model.apps.versions import app_of
@@ -38,7 +39,7 @@ def keeps_requests(view: View, task: Task) -> bool:
         not any(gets_requests(view, other) or _takes_over(other, task) for other in others)
         and not is_shutting_down(view, node.id)
         and is_deployed_app(view, app_of(task.service_spec.labels))
-        and not _has_replicated_volume(view, task)
+        and not _may_write_to_old_data(view, node, task)
         and managers_have(view, Capability.APP_LIFECYCLE)
     )
 
@@ -46,6 +47,28 @@ def keeps_requests(view: View, task: Task) -> bool:
 def _takes_over(other: Task, task: Task) -> bool:
     is_placed = other.wanted and not other.ended and other.node_id is not None
     return is_placed and bool(task.slot) and other.slot == task.slot
+
+
+def _may_write_to_old_data(view: View, node: Node, task: Task) -> bool:
+    """Whether its app has a task on the node whose data may now be in use elsewhere.
+
+    The node's names and virtual IPs are frozen, so requests would still reach that task.
+    """
+    app = app_of(task.service_spec.labels)
+    return any(
+        _has_replicated_volume(view, neighbor) or _has_left_data(view, neighbor)
+        for neighbor in view.tasks_of_node(node.id)
+        if not neighbor.ended and app_of(neighbor.service_spec.labels) == app
+    )
+
+
+def _has_left_data(view: View, task: Task) -> bool:
+    """Whether the task has data, and a successor on another node."""
+    service = view.service(task.service_id)
+    if service is None or not has_data(view, service):
+        return False
+    others = view.tasks_of_service(service.id)
+    return any(other.node_id != task.node_id and _takes_over(other, task) for other in others)
 
 
 def _has_replicated_volume(view: View, task: Task) -> bool:

@@ -74,6 +74,36 @@ def test_task_loses_its_requests_and_the_dispatcher_notices(obstacle):
     assert [task.id for task in kept.note([Event(before=None, after=changed)])] == [TASK.id]
 
 
+DB_DATA = (Mount(type="volume", source="blog_db", target="/data"),)
+DB = make_service("blog_db", labelled("blog_db", mounts=DB_DATA))
+OLD_DB = make_task("old-db", DB, node="n2")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        make_task("new-db", DB, state=TaskState.ASSIGNED),
+        ReplicatedVolume(
+            id=ReplicatedVolume.id_for("blog_db"),
+            record=replace(RECORD, name="blog_db"),
+            incarnation=1,
+        ),
+    ],
+    ids=["successor", "replicated"],
+)
+def test_task_loses_its_requests_if_it_would_write_to_a_database_that_was_left_behind(change):
+    view = tables(*SCENE, DB, OLD_DB)
+    assert keeps_requests(view, TASK)
+    view.put(change)
+    assert not keeps_requests(view, TASK)
+
+
+def test_task_keeps_its_requests_if_a_neighbor_without_data_has_moved():
+    cache = make_service("blog_cache", labelled("blog_cache"))
+    tasks = make_task("old-cache", cache, node="n2"), make_task("new-cache", cache)
+    assert keeps_requests(tables(*SCENE, cache, *tasks), TASK)
+
+
 def test_dns_and_virtual_ip_follow_a_change_of_another_task():
     view, networks = tables(*SCENE, make_network()), NetworkAssignments()
 
