@@ -101,7 +101,7 @@ class CrashedTask:
         restarts, code = container.record.restart_count + 1, container.state.exit_code
         log = _log.bind(task=container.record.owner, service=container.service_name)
         self._was_healthy = False
-        container.task_over = False
+        container.task_over = container.was_signalled = False
         try:
             await provide_files()
             await self._engine.lifecycle.start(container)

@@ -146,6 +146,15 @@ async def test_docker_kill_counts_as_a_crash(tmp_path):
         await node.restarts()
 
 
+async def test_docker_kill_does_not_count_for_the_next_run(tmp_path):
+    async with running(tmp_path, ON_FAILURE) as node:
+        await node.bench.lifecycle.kill(node.container)
+        await node.restarts()
+        node.exit(0)
+        await node.end()
+        assert node.manager.status.message != Why.STOPPED_BY_HAND().text
+
+
 def stop(node):
     return node.bench.lifecycle.stop(node.container)
 
