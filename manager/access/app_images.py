@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent, read_answer
 from manager.control.operations import Operations
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.store.keyed_changes import edit
 from manager.view import managers_in
 from shoal.common.clock import Clock
@@ -31,7 +32,6 @@ from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.git.grants import scope_in
 from shoal.model.ids import NodeID
 from shoal.model.service_images import image_names
-from shoal.model.states import NodeState
 
 T = TypeVar("T")
 
@@ -154,7 +154,7 @@ class ImageRights:
         asked = [self._operations.me] if only_here else managers_in(self._view)
         nodes = filter(None, map(self._view.node, asked))
         copies = []
-        for node in [node for node in nodes if node.state is NodeState.READY]:
+        for node in [node for node in nodes if counts_as_ready(self._view, node)]:
             try:
                 copies.append(await self._ask(node.id, path, {}, _Copy))
             except NotFound:

@@ -15,6 +15,7 @@ from aiohttp import web
 
 from manager.agents.agent_http import agent_client, get
 from manager.api.backend import Backend
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.common.engine_http import reverse_proxy
@@ -25,7 +26,6 @@ from shoal.common.engine_http.router import Router, handles
 from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
-from shoal.model.states import NodeState
 
 _log = structlog.get_logger(__name__)
 
@@ -94,7 +94,7 @@ class ContainerHandlers:
         silent = {
             node.id: node.name
             for node in operations.memory.nodes()
-            if node.state is NodeState.READY and node.id != operations.me
+            if counts_as_ready(operations.memory, node) and node.id != operations.me
         }
         found: list[NodeID] = []
         began = monotonic()

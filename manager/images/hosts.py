@@ -20,6 +20,7 @@ from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.capabilities import has_capability, nodes_without_image_sharing
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.pacing import paced
@@ -46,7 +47,7 @@ from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import Node, Service, Task
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.states import NodeRole, TaskState
 
 _log = structlog.get_logger(__name__)
 
@@ -132,7 +133,7 @@ class ImageHosts:
         able = [
             n
             for n in self._view.nodes()
-            if n.state is NodeState.READY
+            if counts_as_ready(self._view, n)
             and has_capability(self._view, n, Capability.IMAGE_SHARING)
         ]
         managers = [node for node in able if not _is_worker(node)]
@@ -151,7 +152,7 @@ class ImageHosts:
         found = {
             node.id: node
             for node in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
-            if _is_worker(node) and node.state is NodeState.READY
+            if _is_worker(node) and counts_as_ready(self._view, node)
         }
         return list(found.values())[:_WORKERS]
 
@@ -176,7 +177,9 @@ class ImageHosts:
         since: dict[NodeID, datetime] = {}
         for task in self._tasks_with(digest):
             node = self._view.node(task.node_id) if task.node_id is not None else None
-            is_ready = node is not None and node.state is NodeState.READY and bool(node.addr)
+            is_ready = (
+                node is not None and counts_as_ready(self._view, node) and bool(node.addr)
+            )
             if is_ready and task.wanted and task.status.state < TaskState.RUNNING:
                 found = cast("NodeID", task.node_id)
                 since[found] = min(task.created_at, since.get(found, task.created_at))
@@ -296,7 +299,9 @@ class ImageHosts:
         self, digests: Sequence[str], reader: NodeID, since: float
     ) -> list[Copy]:
         """Return up to two nodes per layer that have it or began pulling it earlier."""
-        ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
+        ready = [
+            n for n in self._view.nodes() if counts_as_ready(self._view, n) and n.id != reader
+        ]
         digests = digests[:_LAYERS]
         target = f"{IMAGE_LAYERS.path()}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
         hosts = sorted(ready, key=_is_worker)[:_LAYER_HOSTS]
@@ -332,7 +337,7 @@ class ImageHosts:
     def silent_since(self, since: float) -> list[str]:
         """Return the names of the ready nodes whose query has failed since a monotonic time."""
         nodes = (self._view.node(node) for node, at in self._failed_at.items() if at >= since)
-        return sorted(n.name for n in nodes if n and n.state is NodeState.READY)
+        return sorted(n.name for n in nodes if n and counts_as_ready(self._view, n))
 
     def has_slow_node(self, since: float) -> bool:
         """Whether a query of a node that has a session has failed since a monotonic time."""
@@ -356,9 +361,8 @@ class ImageHosts:
         )
         return [*(node for node in said if node), *self._nodes_of(with_container)]
 
-    @staticmethod
-    def _unreachable(nodes: Iterable[Node]) -> str:
-        names = {n.name for n in nodes if n.state is not NodeState.READY}
+    def _unreachable(self, nodes: Iterable[Node]) -> str:
+        names = {n.name for n in nodes if not counts_as_ready(self._view, n)}
         return " and ".join(sorted(names))
 
     def _remember(self, copy: Copy) -> None:
@@ -391,7 +395,7 @@ class ImageHosts:
 
     async def _get(self, host: Node, target: str, model: type[T]) -> T | None:
         """Return a node's response; None if it refuses or is unreachable."""
-        if host.state is not NodeState.READY or not host.addr:
+        if not counts_as_ready(self._view, host) or not host.addr:
             return None
         try:
             async with awake_timeout(_ANSWER_SECONDS):

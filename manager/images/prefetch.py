@@ -13,6 +13,7 @@ from manager.capabilities import has_capability
 from manager.controller_runner import Jobs
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.project_binds import is_data_image
@@ -23,7 +24,7 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Node, Service
 from shoal.model.service_images import image_names
-from shoal.model.states import NodeState, UpdateState
+from shoal.model.states import UpdateState
 
 PARALLEL_COPIES = 2
 _Update = tuple[ServiceID, int]
@@ -103,6 +104,6 @@ class ImagePrefetch:
             n
             for n in nodes
             if n
-            and n.state is NodeState.READY
+            and counts_as_ready(self._view, n)
             and has_capability(self._view, n, Capability.IMAGE_SHARING)
         ]

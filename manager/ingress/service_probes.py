@@ -16,6 +16,7 @@ from typing import NamedTuple
 from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
@@ -26,7 +27,7 @@ from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import TaskState
 
 _MAX_HOSTS = 10
 _MAX_ADDRESSES = 10
@@ -96,7 +97,7 @@ def with_taken_ports(
 
 
 def _ready_nodes(view: View) -> list[Node]:
-    return [node for node in view.nodes() if node.state is NodeState.READY and node.addr]
+    return [node for node in view.nodes() if counts_as_ready(view, node) and node.addr]
 
 
 def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:

@@ -21,6 +21,7 @@ from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.controller_runner import Context
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.pauses import REVIEW_EXPIRY
 from manager.replication.requests import pending_request, plan_removal
 from manager.reviews.claims import ending
@@ -42,7 +43,6 @@ from shoal.model.objects import KeyedObject, Node
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.service_images import image_names
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import NodeState
 from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
 
 _LONGEST_SLEEP = 600.0
@@ -93,7 +93,7 @@ class ReviewRemoval:
         if await self._remove_replicated(app):
             return _NODE_DOWN_SECONDS
         nodes = [node for node in view.nodes() if node.description is not None]
-        ready, failures = [node for node in nodes if node.state is NodeState.READY], []
+        ready, failures = [node for node in nodes if counts_as_ready(view, node)], []
         for node in ready:
             try:
                 await self._clean(node, app)

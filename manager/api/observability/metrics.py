@@ -8,6 +8,7 @@ from itertools import accumulate
 from manager.api.backend import Backend
 from manager.control.operations import Operations
 from manager.ingress.certificates.inventory import Inventory
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
 from manager.replicas import is_asleep
@@ -21,7 +22,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.defaults import mode_of
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import TaskState
 
 _USAGE_SECONDS = 3.0
 
@@ -108,7 +109,7 @@ def service_samples(view: View, service: Service) -> Iterator[Sample]:
 def _node_samples(view: View) -> Iterator[Sample]:
     for node in view.nodes():
         labels, totals = (node.hostname, node.id), view.totals(node.id)
-        is_ready, availability = node.state is NodeState.READY, node.spec.availability
+        is_ready, availability = counts_as_ready(view, node), node.spec.availability
         yield sample("cluster_node_ready", is_ready, *labels, node.role.value, availability)
         yield sample("cluster_node_reserved_cpus", totals.nano_cpus / 1e9, *labels)
         yield sample("cluster_node_reserved_memory_bytes", totals.memory_bytes, *labels)

@@ -9,6 +9,7 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
 from manager.capabilities import capabilities_of_version
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
@@ -20,7 +21,6 @@ from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, UPDATE_SCHEDULE, is_on
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
 
 _SECONDS = 10.0
 _QUICK_SECONDS = 3.0
@@ -134,4 +134,4 @@ async def _capabilities(queries: NodeQueries, nodes: Iterable[Node]) -> _Found:
 
 
 def _ready_nodes(view: View) -> list[Node]:
-    return [node for node in view.nodes() if node.state is NodeState.READY]
+    return [node for node in view.nodes() if counts_as_ready(view, node)]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import Forecast
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.model.api.apps import PlannedChange
@@ -27,7 +28,6 @@ from shoal.model.ingress.domain_label import DOMAIN_LABEL, INGRESS_PORTS
 from shoal.model.objects import Node
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
 from shoal.model.validate.macvlan_ipvlan import parent_of
 from shoal.model.volumes.local_volumes import volume_mounts
 
@@ -105,7 +105,7 @@ class StartChecks:
             return []
         path = f"{START_CHECK.path()}?{urlencode({'needs': msgspec.json.encode(needs)})}"
         ready = sorted(
-            (node for node in nodes if node.state is NodeState.READY),
+            (node for node in nodes if counts_as_ready(self._view, node)),
             key=lambda node: node.name,
         )
         answers = await run_all(self._answer(node, path) for node in ready)

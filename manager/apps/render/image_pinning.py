@@ -20,6 +20,7 @@ from manager.apps.render.platform_notices import (
     unknown_platform_notices,
 )
 from manager.capabilities import nodes_without_image_sharing
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.source_grants import renewal_advice
 from manager.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key
@@ -40,7 +41,6 @@ from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_aut
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
-from shoal.model.states import NodeState
 
 T = TypeVar("T")
 
@@ -212,7 +212,7 @@ class ImagePinner:
         pulled: list[Reference] = []
         for host in dict.fromkeys((self._me, *managers_in(self._view))):
             node = self._view.node(host)
-            if node is None or node.state is not NodeState.READY:
+            if node is None or not counts_as_ready(self._view, node):
                 continue
             try:
                 image = await self._ask(host, f"/images/{reference.familiar}/json", {}, _Image)

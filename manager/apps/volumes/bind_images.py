@@ -8,6 +8,7 @@ from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.control.operations import Operations
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.source_grants import held_grants, made_digests
 from manager.view import managers_in
 from shoal.common.aio.concurrent import run_all
@@ -23,7 +24,6 @@ from shoal.model.defaults import mounts_in
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
 
 _SECONDS = 10.0
 _OK = 200
@@ -85,7 +85,9 @@ class ReusableImages:
     async def _exists(self, image: str) -> bool:
         """Whether any node has the image. Managers keep the copies, so query them first."""
         if image not in self._found:
-            ready = {node.id for node in self._view.nodes() if node.state is NodeState.READY}
+            ready = {
+                node.id for node in self._view.nodes() if counts_as_ready(self._view, node)
+            }
             me, managers = {self._operations.me}, ready & managers_in(self._view).keys()
             self._found[image] = False
             for nodes in (me, managers - me, ready - managers - me):

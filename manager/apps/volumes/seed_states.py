@@ -8,11 +8,11 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.volumes.bind_volumes import nodes_with
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.view import View
 from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
 from shoal.model.apps.project_binds import SeedState
 from shoal.model.objects import Node
-from shoal.model.states import NodeState
 
 _SECONDS = 20.0
 
@@ -51,7 +51,7 @@ async def volume_states(
     queries = NodeQueries(ask, seconds)
 
     async def state_on(node: Node, volume: str) -> SeedState | None:
-        if node.state is not NodeState.READY:
+        if not counts_as_ready(view, node):
             return None
         query = {"name": volume} | ({"files": "1"} if with_files else {})
         target = f"{VOLUME_SEED_STATE.path()}?{urlencode(query)}"

@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
@@ -24,7 +25,6 @@ from shoal.model.objects import Node
 from shoal.model.plugins import is_volume_plugin, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 _ANSWER_SECONDS = 10.0
@@ -61,7 +61,7 @@ async def changed_volumes(
     if not declared:
         return []
     nodes = list(view.nodes())
-    asked = await run_all(_volumes_of(node, declared, ask) for node in nodes)
+    asked = await run_all(_volumes_of(view, node, declared, ask) for node in nodes)
     answers = list(zip(nodes, asked, strict=True))
     return list(filter(None, (_mismatch(view, volume, answers) for volume in declared)))
 
@@ -88,10 +88,10 @@ def _driver(name: str) -> str:
 
 
 async def _volumes_of(
-    node: Node, declared: Sequence[_Declared], ask: AskAgent
+    view: View, node: Node, declared: Sequence[_Declared], ask: AskAgent
 ) -> list[ListedVolume] | None:
     """List a node's matching volumes; None if the node does not respond."""
-    if node.state is not NodeState.READY:
+    if not counts_as_ready(view, node):
         return None
     patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
     found: list[ListedVolume] = []

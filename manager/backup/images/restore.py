@@ -13,6 +13,7 @@ from manager.backup.images.status import NeededImage, needed_images, stored_dige
 from manager.backup.images.to_node import load_images
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, newest_with
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.store.keyed_changes import delete, edit
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
@@ -21,7 +22,6 @@ from shoal.common.clock import monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.errors import ClusterError
 from shoal.model.image_backups import ImageRestoreFailure
-from shoal.model.states import NodeState
 
 _log = structlog.get_logger(__name__)
 
@@ -50,7 +50,9 @@ class ImageRestore:
         stored = stored_digests(self._memory)
         images = [image for image in needed_images(self._memory) if image.digest in stored]
         schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
-        ready = {node.id for node in self._memory.nodes() if node.state is NodeState.READY}
+        ready = {
+            node.id for node in self._memory.nodes() if counts_as_ready(self._memory, node)
+        }
         # A user who has repaired the destination sets the schedule again, or takes a backup.
         inputs = (images, ready, schedule and (schedule.created_at, schedule.due_at))
         if inputs != self._checked or self._next_check <= monotonic():

@@ -23,6 +23,7 @@ from manager.apps.render.target import Target
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
+from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.store.tables import Tables
 from manager.view import View
@@ -38,7 +39,7 @@ from shoal.model.ids import IdSource, ServiceID
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import TaskState
 from shoal.model.traffic import Traffic, Watched
 
 _ADVICE = "deploy without --canary and --preview"
@@ -129,7 +130,7 @@ async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
     """Return which nodes to upgrade for a canary, or "". An upgrade keeps the old Traefik."""
     managers, proxies = (n for n in view.nodes() if n.manager is not None), ingress_nodes(view)
     nodes = {node.id: node for node in (*managers, *proxies)}
-    ready = (node for node in nodes.values() if node.state is NodeState.READY)
+    ready = (node for node in nodes.values() if counts_as_ready(view, node))
     old = await old_nodes(ask_agent, ready, Capability.CANARIES)
     if not old:
         return ""

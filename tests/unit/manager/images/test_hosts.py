@@ -10,8 +10,9 @@ from manager.store.memory import Memory
 from shoal.model.apps.journal import SpecEntry, SpecJournal, Writer
 from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import NodeDescription
+from shoal.model.restarts import NodeRestart
 from shoal.model.states import NodeState
-from tests.builders import make_node, make_service, make_spec
+from tests.builders import at, make_node, make_service, make_spec
 from tests.unit.manager.dispatcher.image_agents import Agents
 
 
@@ -35,6 +36,15 @@ def test_old_node_blocks_image_sharing_unless_it_is_down(
         replace(make_node("w1", state=state), description=description, shares_images=shares)
     )
     assert ImageHosts(view, Agents(tmp_path, {}), 7946).share_images() is expected
+
+
+def test_node_whose_restart_is_overdue_keeps_no_copies(tmp_path: Path) -> None:
+    view = Memory()
+    view.put(replace(make_node("w1"), shares_images=True, session=None, lost_since=at(1)))
+    view.put(replace(make_node("w2"), shares_images=True))
+    view.put(NodeRestart(id=NodeRestart.id_for("w1"), overdue_loss=at(1)))
+    keepers = ImageHosts(view, Agents(tmp_path, {}), 7946).keepers()
+    assert [node.id for node in keepers] == ["w2"]
 
 
 async def test_needed_images_include_previous_specs_and_image_ids(tmp_path: Path) -> None:
