@@ -32,6 +32,8 @@ def may_start_slowly(view: View, task: Task, app: AppFacts | None = None) -> boo
     record = view.keyed(FirstStarts, name)
     if record is None or (start := record.services.get(started_service(spec))) is None:
         return False
+    if start.nodes and task.node_id not in start.nodes:
+        return False
     service = view.service(task.service_id)
     if start.has_new_data and service is not None and has_data(view, service):
         return True

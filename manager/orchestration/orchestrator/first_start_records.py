@@ -10,6 +10,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.capabilities import managers_have
+from manager.lifecycle.service_data import has_data
+from manager.lifecycle.waiting_replicas import is_absent
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
@@ -24,8 +26,8 @@ from shoal.model.apps.first_starts import FirstStart, FirstStarts
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Decision, Group
-from shoal.model.defaults import image_content, job_schedule, update_rule
-from shoal.model.ids import IdSource
+from shoal.model.defaults import image_content, is_global, job_schedule, update_rule
+from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import EPOCH, Service
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
@@ -57,6 +59,7 @@ def entering(view: View, app: str, planned: Starts, now: datetime) -> tuple[Chan
     starts, _ = _still_open(view, app, now)
     for name, start in planned.items():
         earlier, service = starts.get(name, FirstStart()), view.service_named(name)
+        earlier = FirstStart() if earlier.nodes else earlier  # it must not spread again
         present = {image_content(service.spec)} if service is not None else set()
         starts[name] = FirstStart(
             has_new_data=start.has_new_data or earlier.has_new_data,
@@ -117,10 +120,31 @@ def _still_open(
             if image_content(service.spec) not in start.images:
                 start = replace(start, images=())
             end = _proven_at(view, service, now)
-            if start != FirstStart() and (end is None or end > now):
+            if not (start.has_new_data or start.images):
+                continue
+            if end is None or end > now:
                 starts[name] = start
                 ends += filter(None, [end])
+            elif nodes := _late_nodes(view, service, start):
+                starts[name] = replace(start, nodes=nodes)
     return starts, min(ends, default=None)
+
+
+def _late_nodes(view: View, service: Service, start: FirstStart) -> tuple[NodeID, ...]:
+    """Return the nodes whose own data has yet to get the first start that the others had."""
+    if not has_data(view, service):
+        return ()
+    tasks = readiness_of(view, service)
+    if not (tasks.coming or is_global(service.spec)):
+        return ()
+    served = {task.node_id for task in tasks.running}
+    return tuple(
+        sorted(
+            node.id
+            for node in view.nodes()
+            if node.id not in served and (node.id in start.nodes or is_absent(view, node))
+        )
+    )
 
 
 def _proven_at(view: View, service: Service, now: datetime) -> datetime | None:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
 
 
@@ -14,10 +15,12 @@ class FirstStart(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False
         has_new_data: the service is new, has a new volume, or its data was restored or removed.
         images: the digests, or else the names, of images that no deploy has built. There are
             two while a rollout has yet to replace one that was not ready either.
+        nodes: if any, it holds only on these. They were absent when the others got ready.
     """
 
     has_new_data: bool = False
     images: tuple[str, ...] = ()
+    nodes: tuple[NodeID, ...] = ()
 
 
 class FirstStarts(KeyedObject, frozen=True, kw_only=True, gc=False):
