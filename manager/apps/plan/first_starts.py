@@ -10,6 +10,7 @@ from manager.capabilities import managers_have
 from manager.serving import is_deployed_app
 from manager.view import View
 from shoal.model.apps.first_starts import FirstStart
+from shoal.model.apps.versions import AppVersion
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import image_content, job_schedule, update_rule
 from shoal.model.states import FailureAction
@@ -28,23 +29,34 @@ def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPla
         if step.action is not Action.REMOVE and not job_schedule(step.spec)
     ]
     strict = _asking_for_rollback(target, steps)
-    starts = {step.spec.name: _first_start(target, step) for step in steps}
+    starts = {step.spec.name: _first_start(view, target, step) for step in steps}
     found = {
         n: start for n, start in starts.items() if start != FirstStart() and n not in strict
     }
     return replace(plan, first_starts=found)
 
 
-def _first_start(target: Target, step: ServiceStep) -> FirstStart:
-    """A rollback's image has had its data before, unless that data is replaced too."""
+def _first_start(view: View, target: Target, step: ServiceStep) -> FirstStart:
+    """A rollback to an older image migrates nothing, unless the data is replaced too."""
     image, before = image_content(step.spec), step.before
     is_fresh = before is None or target.intent.swap is not None
     is_changed = before is not None and image_content(before.spec) != image
     is_built = target.deploy is not None and step.spec.name in target.deploy.built
-    may_migrate = (is_fresh or (is_changed and not target.restores)) and not is_built
+    goes_back = bool(target.restores) and not _is_newer_image(view, target.app.name, step)
+    may_migrate = (is_fresh or (is_changed and not goes_back)) and not is_built
     return FirstStart(
         has_new_data=is_fresh or bool(step.new_storage), images=(image,) if may_migrate else ()
     )
+
+
+def _is_newer_image(view: View, app: str, step: ServiceStep) -> bool:
+    """Whether the step's image came after the present one, as when a rollback is undone."""
+    first: dict[str, int] = {}
+    for version in sorted(view.all_keyed(AppVersion, app), key=lambda one: one.number):
+        if (spec := version.services.get(step.spec.name)) is not None:
+            first.setdefault(image_content(spec), version.number)
+    present = first.get(image_content(step.before.spec)) if step.before else None
+    return present is not None and first.get(image_content(step.spec), 0) > present
 
 
 def _asking_for_rollback(target: Target, steps: list[ServiceStep]) -> set[str]:

@@ -156,6 +156,16 @@ def test_changed_image_of_a_stateless_service_is_not_rolled_back(image):
     run()
 
 
+@checked
+async def test_rollback_to_a_newer_image_may_migrate(shop):
+    await shop.deploy(with_data("db"))
+    await shop.deploy(with_data("migrating"))
+    assert (await shop.rollback(1)).succeeded
+    assert not shop.memory.all_keyed(FirstStarts)
+    assert "db is not ready" in (await shop.rollback(2)).summary
+    assert (shop.killed, shop.images()) == ([], {"db": "migrating"})
+
+
 def task_of_image(shop, name, image):
     tasks = shop.memory.tasks_of_service(shop.service(name).id)
     return next(task for task in tasks if content_of(image_of(task.service_spec)) == image)
