@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 
 from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.lifecycle.first_starts import has_slow_start, is_starting_slowly
+from manager.lifecycle.first_starts import is_starting_slowly
 from manager.serving import is_deployed_app
 from manager.start_failures import start_error
 from manager.view import View
@@ -44,9 +44,11 @@ def counted_exits(view: View, service: Service, exited: Sequence[Task]) -> list[
     ]
 
 
-def awaits_import(view: View, service: Service) -> bool:
-    """Whether a new service has a dependency that is starting slowly."""
-    return has_slow_start(view, _dependencies_of_new(view, service))
+def awaited_imports(view: View, service: Service) -> list[Task]:
+    """Return the tasks of a new service's dependencies that are starting slowly."""
+    others = filter(None, map(view.service_named, _dependencies_of_new(view, service)))
+    tasks = (task for other in others for task in view.tasks_of_service(other.id))
+    return [task for task in tasks if is_starting_slowly(view, task)]
 
 
 def _dependencies_of_new(view: View, service: Service) -> list[str]:

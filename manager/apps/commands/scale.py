@@ -89,9 +89,10 @@ class ScaleWatch:
             stands = f"{counts.running} of {counts.desired} tasks running"
             outcome = f"{name} keeps its new replicas: {stands}"
             return self._failed(name, watch.trouble, outcome)
-        if overdue := self._slow_starts.overdue(service, self._timeout.total_seconds(), now):
-            self._failures.append(overdue)
-            return progress_of(name, Phase.FAILED, "Error", overdue.message)
+        timeout = self._timeout.total_seconds()
+        if overdue := self._slow_starts.all_overdue([service], timeout, now):
+            self._failures += overdue
+            return progress_of(name, Phase.FAILED, "Error", overdue[0].message)
         return progress_of(name, Phase.WATCHING, "Scaling", task_detail(tasks, service))
 
     def _failed(self, name: str, trouble: Trouble, outcome: str) -> Progress:

@@ -13,8 +13,9 @@ from manager.apps.rollout.progress import Send
 from manager.apps.rollout.wording import failure_of
 from manager.apps.specs.service_watch import blaming
 from manager.apps.status.slow_starts import ways_on_and_back
+from manager.lifecycle.early_exits import awaited_imports
 from manager.lifecycle.first_starts import is_starting_slowly
-from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.orchestration.orchestrator.readiness import readiness_of, trouble_of
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
@@ -70,7 +71,15 @@ class SlowStartWatch:
     def all_overdue(
         self, services: Iterable[Service], timeout: float, now: datetime
     ) -> tuple[ServiceFailure, ...]:
-        return tuple(filter(None, (self.overdue(one, timeout, now) for one in services)))
+        """Also judge the imports that excuse a service's exits, in the request or not."""
+        view, awaited = self._view, {service.id: service for service in services}
+        for service in tuple(awaited.values()):
+            imports = awaited_imports(view, service)
+            if imports and readiness_of(view, service).crashed:
+                others = filter(None, (view.service(task.service_id) for task in imports))
+                awaited |= {other.id: other for other in others}
+        found = (self.overdue(one, timeout, now) for one in awaited.values())
+        return tuple(filter(None, found))
 
     async def show_output(
         self, services: Iterable[Service], ask_agent: AskAgent, send: Send

@@ -12,7 +12,7 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from manager.apps.specs.alarm import Alarm
-from manager.lifecycle.early_exits import awaits_import, counted_exits
+from manager.lifecycle.early_exits import awaited_imports, counted_exits
 from manager.lifecycle.first_starts import is_starting_slowly
 from manager.lifecycle.one_shots import is_likely_job
 from manager.lifecycle.restarting_nodes import restarting_nodes
@@ -294,13 +294,22 @@ def _stall(
     )
 
 
+def _awaits_import(view: View, service: Service, alarm: Alarm) -> bool:
+    """Whether a dependency is importing, and has not missed a user's deadline."""
+    return any(
+        not (rule := update_rule(task.service_spec)).strict
+        or not alarm.reached(task.created_at + rule.deadline)
+        for task in awaited_imports(view, service)
+    )
+
+
 def _is_excused(
     view: View, service: Service, tasks: Readiness, watch: Watch, alarm: Alarm
 ) -> bool:
     """Whether the tasks wait for something that has a limit of its own, or must have none."""
     if not update_rule(service.spec).strict and (
         any(is_starting_slowly(view, task) for task in tasks.coming)
-        or (watch.crashes and awaits_import(view, service))
+        or (watch.crashes and _awaits_import(view, service, alarm))
     ):
         return True
     if tasks.lacks_nodes:

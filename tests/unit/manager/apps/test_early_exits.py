@@ -1,15 +1,18 @@
 """A new service may exit while its dependencies start; an update may not."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 
+from manager.apps.rollout import slow_starts
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from shoal.model.apps.journal import Outcome
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import EXIT, after, project, simulated
 from tests.unit.manager.apps.test_first_starts import become_ready, checked, timed, with_data
+from tests.unit.manager.apps.test_stop_and_start import scale, start
 
 EXITED = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
 
@@ -81,3 +84,25 @@ async def test_new_service_may_exit_for_as_long_as_its_database_imports(shop):
     assert [failure.service for failure in verdict.failures] == ["db"]
     await become_ready(shop, "db")
     assert shop.versions() == {1: "deployed"}
+
+
+@pytest.mark.parametrize("command", [lambda s: start(s, "web"), lambda s: scale(s, web=2)])
+def test_command_for_a_service_that_awaits_an_import_ends(command, monkeypatch):
+    monkeypatch.setattr(slow_starts, "PATIENCE", timedelta(seconds=45))
+
+    @checked
+    async def run(shop):
+        await shop.deploy(with_data("migrating", web=after("crash", "db", "started")))
+        async with asyncio.timeout(100):
+            verdict = await command(shop)
+        assert [failure.service for failure in verdict.failures] == ["db"]
+
+    run()
+
+
+@checked
+async def test_import_that_has_missed_its_deadline_holds_up_no_deploy(shop):
+    db = {"image": "migrating", "deploy": {"labels": {"shoal.update.deadline": "30s"}}}
+    async with asyncio.timeout(500):
+        verdict = await shop.deploy(with_data(db, web=after("crash", "db", "started")))
+    assert [failure.service for failure in verdict.failures] == ["db", "web"]
