@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from manager.apps.specs.alarm import Alarm
 from manager.lifecycle.early_exits import awaited_imports, counted_exits
 from manager.lifecycle.first_starts import is_starting_slowly
-from manager.lifecycle.one_shots import is_likely_job
+from manager.lifecycle.one_shots import SERVER_UPTIME, is_likely_job, is_on_probation
 from manager.lifecycle.restarting_nodes import restarting_nodes
 from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
 from manager.orchestration.orchestrator.readiness import (
@@ -42,6 +42,7 @@ from manager.start_failures import is_blamed_on_node, start_error
 from manager.stop_times import stop_time
 from manager.view import View, creation_order
 from manager.volume_writers import grace_period_end
+from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import NetworkID, TaskID
@@ -273,6 +274,14 @@ def _stall(
     to_stop = max(stop_time(view, service.spec), timedelta(seconds=watch.stop_seconds))
     limit = timeout or rule.deadline + to_stop
     limit += rule.delay + (rule.monitor if tasks.is_ready else timedelta())
+    runs = [task for task in tasks.coming if task.status.state is TaskState.RUNNING]
+    was_converted = is_one_shot(service.spec) and is_on_probation(view, service)
+    if runs and was_converted and not timeout and alarm.expired(since, SERVER_UPTIME):
+        why = (
+            "it became a job when it exited with status 0, and now runs on; add restart:"
+            " unless-stopped, or give it more time with --timeout"
+        )
+        return blaming(view, runs[0], why)
     # A health check has its own timeout, and a running job has none.
     if not timeout and any(task.status.state >= TaskState.STARTING for task in tasks.coming):
         starting = [task for task in tasks.coming if task.status.state is TaskState.STARTING]

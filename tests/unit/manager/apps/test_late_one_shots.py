@@ -93,6 +93,17 @@ async def test_replicas_and_global_tasks_of_a_corrected_seed_run_once_each(clust
 
 
 @upgraded
+async def test_deploy_of_a_corrected_worker_that_had_become_a_job_ends(cluster):
+    await cluster.deploy(project(worker="web"))
+    await cluster.deploy(project(worker="once"))
+    async with asyncio.timeout(700):
+        [failure] = (await cluster.deploy(project(worker="web:2"))).failures
+    assert "add restart: unless-stopped" in failure.message
+    fixed = project(worker={"image": "web:2", "restart": "unless-stopped"})
+    assert (await cluster.deploy(fixed)).succeeded
+
+
+@upgraded
 async def test_rollback_undoes_a_conversion_by_a_new_release(cluster):
     await cluster.deploy(project(worker="web"))
     await cluster.deploy(project(worker="once"))
