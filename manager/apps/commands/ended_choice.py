@@ -1,6 +1,6 @@
 """Chooses which of an app's ended services a start runs again. Pure."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from shlex import quote
 
 from msgspec import Struct, field
@@ -28,9 +28,17 @@ class EndedChoice(Struct):
 
 
 def choose_ended(
-    view: View, services: Iterable[Service], named: Collection[str]
+    view: View,
+    services: Iterable[Service],
+    named: Collection[str],
+    needs_admin: Callable[[Service], bool],
+    *,
+    is_whole_start: bool,
 ) -> EndedChoice:
-    """Choose among the services of a start; the user has `named` some of them."""
+    """Choose among the services of a start; the user has `named` some of them.
+
+    Only the start of a whole app repeats what may be finished work, without being told to.
+    """
     choice = EndedChoice()
     for service in (service for service in services if not job_schedule(service.spec)):
         tasks, name, key = (
@@ -40,6 +48,10 @@ def choose_ended(
         )
         target = quote(f"{app_of(service.spec.labels)}/{key}")
         to_start = f"To run it again, use `shoal app start {target}`"
+        has_ended = tasks.given_up or (tasks.completed and not is_job(service.spec))
+        if has_ended and name not in named and needs_admin(service):
+            choice.notices.append(f"service {key} has ended, and only an admin may start it")
+            continue
         if tasks.given_up and is_job(service.spec) and name not in named:
             choice.notices.append(f"job {key} has failed. {to_start}")
         elif tasks.given_up:
@@ -57,7 +69,7 @@ def choose_ended(
             )
         elif (
             name in named
-            or not is_stopped(view, service)  # a stop and a start repeat no finished work
+            or (is_whole_start and not is_stopped(view, service))
             or starts_with_deploy(view, service, tasks.completed)
         ):
             choice.completed.add(name)

@@ -28,6 +28,7 @@ from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
@@ -65,7 +66,15 @@ class Start:
             for name, service in needed.items()
             if not restarts or is_stopped(view, service) or name not in named
         ]
-        self._ended = choose_ended(view, others, named if names and not restarts else ())
+
+        def needs_admin(service: Service) -> bool:
+            privileges = operations.checks.known_privileges
+            return caller_is_limited() and bool(privileges(view, service.spec))
+
+        asked_for = named if names and not restarts else ()
+        self._ended = choose_ended(
+            view, others, asked_for, needs_admin, is_whole_start=not (names or restarts)
+        )
         # They had completed before, as certbot does with its port, and may do so again.
         self._may_complete = self._ended.completed - set(named if names else ())
         writer = StartWriter(operations, clock, app, self._ended.completed)

@@ -1,6 +1,7 @@
 """The store writes of one stored rollout. They fail once another request has overruled it."""
 
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -27,7 +28,7 @@ from shoal.common.clock import Clock
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
+from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, Unavailable
 from shoal.model.objects import KeyedObject, Service
 from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutTimers
 from shoal.model.spec.service import ServiceSpec
@@ -92,7 +93,8 @@ class RolloutWriter(ServiceWriter):
         await super().apply(step)
         keeps_tasks = self._starts and not step.replaces_tasks
         if keeps_tasks and is_exited_server(self._memory, step.before):
-            await self.commit(decide)
+            with suppress(PermissionDenied):  # it stays ended until an admin starts it
+                await self.commit(decide)
 
     @override
     def _entering(

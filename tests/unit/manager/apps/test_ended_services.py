@@ -5,10 +5,12 @@ import asyncio
 import pytest
 
 from manager.apps.status.app import app_status
+from shoal.common.engine_http.callers import acting_as
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
+from tests.unit.manager.apps.test_rollout_rights import DEPLOYER, account, caller
 from tests.unit.manager.apps.test_stop_and_start import DB, restart, start, states, stop, tasks
 from tests.unit.manager.apps.test_unhealthy_members import problems
 from tests.unit.manager.apps.test_unhealthy_tasks import CRASH
@@ -211,3 +213,27 @@ async def test_start_does_not_spread_a_failed_release_to_other_replicas(shop: Ap
     await asyncio.sleep(60)
     assert len(old) == 1
     assert shop.running("web") == old
+
+
+@simulated
+async def test_command_for_one_service_repeats_no_seed_that_it_depends_on(shop: AppCluster):
+    seed = {"image": "once", **NO}
+    await shop.deploy(project(seed=seed, web=after("web", "seed", "started")))
+    assert (await restart(shop, "web")).succeeded
+    await stop(shop, "web")
+    assert (await start(shop, "web")).succeeded
+    assert len(tasks(shop, "seed")) == 1
+
+
+@simulated
+async def test_privileged_service_that_has_exited_holds_up_no_deployer(shop: AppCluster):
+    certbot = WEB | {"cap_add": ["SYS_ADMIN"]}
+    await shop.deploy(project(certbot=certbot, web="web"))
+    await end(shop, "certbot", EXIT_0)
+    await shop.manager.create(account(*DEPLOYER))
+    with acting_as(caller(*DEPLOYER)):
+        assert (await shop.deploy(project(certbot=certbot, web="web:2"))).succeeded
+        await stop(shop, "web")
+        assert [failure.service for failure in (await start(shop)).failures] == ["certbot"]
+    assert "only an admin may start it" in shop.notices
+    assert (len(tasks(shop, "certbot")), len(shop.running("web"))) == (1, 1)
