@@ -132,8 +132,12 @@ class DataWatch:
 
     async def refresh(self, seconds: float) -> None:
         """Search for a user who waits, beginning with the oldest results."""
-        due = [one for one in self._watched() if one.is_due(monotonic(), is_asked=True)]
-        await self._search_within(sorted(due, key=lambda one: one.searched_at or 0), seconds)
+        due = [
+            watched for watched in self._watched() if watched.is_due(monotonic(), is_asked=True)
+        ]
+        await self._search_within(
+            sorted(due, key=lambda watched: watched.searched_at or 0), seconds
+        )
 
     async def search_services(self, services: Collection[str], seconds: float) -> None:
         """Search the running containers of the services with these IDs."""

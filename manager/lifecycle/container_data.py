@@ -41,10 +41,10 @@ def at_risk(spec: ServiceSpec, data: ContainerData) -> ContainerData:
     """
     ignored = ignored_paths(spec.labels)
     found = (
-        one
-        for one in data.found
-        if not (_is_below(one.path, ignored) or _is_settled_volume(spec, one))
-        if data.ended_at is None or not _has_new_volume(spec, data, one)
+        finding
+        for finding in data.found
+        if not (_is_below(finding.path, ignored) or _is_settled_volume(spec, finding))
+        if data.ended_at is None or not _has_new_volume(spec, data, finding)
     )
     return replace(data, found=tuple(found))
 
@@ -105,14 +105,18 @@ def copy_command(spec: ServiceSpec, data: ContainerData) -> str:
     """Return a shell command that copies the data of a stopped container into new folders."""
     folders, container = _folders(spec, data.found), data.container[:_SHORT_ID]
     steps = [join(("mkdir", *folders.values()))]
-    for one in data.found:
-        folder = folders[one.directory]
-        source = one.path if one.has_image_files else f"{one.directory}/."
+    for finding in data.found:
+        folder = folders[finding.directory]
+        source = finding.path if finding.has_image_files else f"{finding.directory}/."
         steps.append(join(("docker", "cp", f"{container}:{source}", folder)))
-        if one.has_image_files and one.kind == "SQLite":  # after a crash, the log has data
-            log = quote(f"{container}:{one.path}-wal")
+        if (
+            finding.has_image_files and finding.kind == "SQLite"
+        ):  # after a crash, the log has data
+            log = quote(f"{container}:{finding.path}-wal")
             steps.append(f"(docker cp {log} {folder} 2>/dev/null || true)")
-    owners = {folders[one.directory]: one.owner for one in data.found if one.owner}
+    owners = {
+        folders[finding.directory]: finding.owner for finding in data.found if finding.owner
+    }
     steps += (join(("sudo", "chown", "-R", owner, folder)) for folder, owner in owners.items())
     return " && ".join(dict.fromkeys(steps))
 

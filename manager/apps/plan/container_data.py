@@ -31,7 +31,9 @@ async def restart_risks(
     view: View, named: Iterable[Service], ask: AskAgent
 ) -> tuple[RiskyChange, ...]:
     """Return the risks of stopping or restarting services, and so their sidecars."""
-    ending = (one for owner in named for one in (owner, *view.sidecars_of(owner.spec.name)))
+    ending = (
+        service for owner in named for service in (owner, *view.sidecars_of(owner.spec.name))
+    )
     specs: dict[str, ServiceSpec] = {service.id: service.spec for service in ending}
     found = await _data_at_risk(view, specs, ask)
     return tuple(
@@ -124,4 +126,4 @@ def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
 
 
 def _target(services: Iterable[str]) -> str:
-    return f"{HOST_USAGE.path()}?{urlencode([('service', one) for one in sorted(services)])}"
+    return f"{HOST_USAGE.path()}?{urlencode([('service', service) for service in sorted(services)])}"

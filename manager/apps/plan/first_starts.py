@@ -52,7 +52,7 @@ def _first_start(view: View, target: Target, step: ServiceStep) -> FirstStart:
 def _is_newer_image(view: View, app: str, step: ServiceStep) -> bool:
     """Whether the step's image came after the present one, as when a rollback is undone."""
     first: dict[str, int] = {}
-    for version in sorted(view.all_keyed(AppVersion, app), key=lambda one: one.number):
+    for version in sorted(view.all_keyed(AppVersion, app), key=lambda stored: stored.number):
         if (spec := version.services.get(step.spec.name)) is not None:
             first.setdefault(image_content(spec), version.number)
     present = first.get(image_content(step.before.spec)) if step.before else None

@@ -133,7 +133,7 @@ class Reruns:
         """The finished jobs, dependencies first."""
         names = () if isinstance(self._target.intent, Scale) else self._waits
         services = filter(None, map(self._view.service_named, names))
-        return {one.spec.name: one for one in services if finished_run(self._view, one)}
+        return {job.spec.name: job for job in services if finished_run(self._view, job)}
 
     @cached_property
     def _waits(self) -> dict[str, tuple[Dependency, ...]]:
@@ -146,7 +146,9 @@ class Reruns:
                 o: when for o, when in waits.get(name, {}).items() if o not in covered
             }
             waits[name] |= {wait.service: wait.condition.value for wait in service.depends_on}
-        present = (one.spec.name for one in self._view.services_of_app(self._target.app.name))
+        present = (
+            service.spec.name for service in self._view.services_of_app(self._target.app.name)
+        )
         return in_order({*present, *covered}.difference(self._target.removed), waits)
 
 

@@ -78,7 +78,7 @@ class SlowStartWatch:
             if imports and readiness_of(view, service).crashed:
                 others = filter(None, (view.service(task.service_id) for task in imports))
                 awaited |= {other.id: other for other in others}
-        found = (self.overdue(one, timeout, now) for one in awaited.values())
+        found = (self.overdue(service, timeout, now) for service in awaited.values())
         return tuple(filter(None, found))
 
     async def show_output(

@@ -208,7 +208,9 @@ def _storing(
     if withheld != Names():
         changes.append(recording(view, app, withheld, now))
     domains = AppDomains(id=AppDomains.id_for(app), created_at=now, domains=definition.domains)
-    names = tuple(name for name, one in definition.services.items() if not one.is_on_probation)
+    names = tuple(
+        name for name, saved in definition.services.items() if not saved.is_on_probation
+    )
     servers = ArrivingServers(id=ArrivingServers.id_for(app), created_at=now, names=names)
     for record, is_needed in (
         (servers, names),

@@ -105,11 +105,11 @@ def floating_plan(view: View, node: NodeID) -> FloatingPlan:
         task.service_id == service.id and task.wanted for task in view.tasks_of_node(node)
     )
     is_leaving = is_shutting_down(view, node)
-    without_routes = (one for one in nodes if is_down(one) or is_overdue(view, one))
+    without_routes = (node for node in nodes if is_down(node) or is_overdue(view, node))
     return FloatingPlan(
         address=address,
-        candidates=tuple(candidate_of(view, one) for one in nodes),
-        down=tuple(candidate_of(view, one).vrrp_address for one in without_routes),
+        candidates=tuple(candidate_of(view, node) for node in nodes),
+        down=tuple(candidate_of(view, node).vrrp_address for node in without_routes),
         own=own,
         is_leaving=is_leaving,
         is_restored=is_restored(view),

@@ -45,7 +45,7 @@ def _problem(
     running = next((data for data in longest if not data.ended_at), None)
     lost = next((data for data in longest if data.ended_at), None)
     ended = next((data for data in longest if data.ended_at and data.container), None)
-    paths = sorted({one.path for data in reports for one in data.found})
+    paths = sorted({finding.path for data in reports for finding in data.found})
     return Problem(
         id=OUTSIDE_VOLUMES + spec.name,
         kind=ProblemKind.VOLUME_LEFT,
@@ -64,7 +64,7 @@ def _problem(
 
 
 def _risk(data: ContainerData) -> str:
-    anonymous = any(one.anonymous_volume for one in data.found)
+    anonymous = any(finding.anonymous_volume for finding in data.found)
     return (
         f"A crash, restart, update or reboot replaces its container, and the new one starts"
         f" without {rule.described(data.found)}"
@@ -85,7 +85,7 @@ def _loss(data: ContainerData) -> str:
 
 def _note_on_replicas(spec: ServiceSpec, reports: Sequence[ContainerData]) -> str:
     is_single = mode_of(spec) is Mode.REPLICATED and most_replicas(spec) <= 1
-    if is_single or all(one.kind == UPLOADS for data in reports for one in data.found):
+    if is_single or all(finding.kind == UPLOADS for data in reports for finding in data.found):
         return ""
     return (
         "Each replica has its own files, and sharing a volume can corrupt a database: run 1"
@@ -117,7 +117,7 @@ def _steps(
 
 
 def _mount(data: ContainerData) -> Action:
-    paths = listed(one.path for one in data.found)
+    paths = listed(finding.path for finding in data.found)
     return Action(label=f"To keep new data, add a volume for {paths}", command="shoal deploy")
 
 

@@ -82,7 +82,10 @@ def _has_other_data(view: View, app: str) -> bool:
     restore = view.keyed(AppRestore, app)
     is_restored = restore is not None and not restore.has_ended
     return (
-        (is_restored or any(_lacks_volume(view, one) for one in view.services_of_app(app)))
+        (
+            is_restored
+            or any(_lacks_volume(view, service) for service in view.services_of_app(app))
+        )
         and is_deployed_app(view, app)
         and managers_have(view, Capability.APP_LIFECYCLE)
     )

@@ -93,7 +93,9 @@ def _rewriting_version(view: View, service: Service, job: ServiceSpec) -> Iterat
     """Put the job into the newest version that has the service's spec, so it is no change."""
     versions = view.all_keyed(AppVersion, app_of(job.labels))
     holders = (
-        one for one in versions if is_same_spec(one.services.get(job.name), service.spec)
+        version
+        for version in versions
+        if is_same_spec(version.services.get(job.name), service.spec)
     )
-    if (version := max(holders, key=lambda one: one.number, default=None)) is not None:
+    if (version := max(holders, key=lambda holder: holder.number, default=None)) is not None:
         yield Update(replace(version, services={**version.services, job.name: job}))

@@ -52,7 +52,7 @@ def fits_only_in_place(view: View, task: Task, now: datetime) -> bool:
 def _nodes_with_room_soon(view: View, task: Task) -> set[NodeID]:
     """Return the nodes that suit a task once they are back, or their leaving tasks stop."""
     demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
-    filters = [one for one in relevant_filters(demand) if one is not ready]
+    filters = [check for check in relevant_filters(demand) if check is not ready]
     all_leaving = _leaving_tasks(view, app_of(task.service_spec.labels))
 
     def has_room_soon(node: Node) -> bool:
