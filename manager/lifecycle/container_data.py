@@ -109,9 +109,8 @@ def copy_command(spec: ServiceSpec, data: ContainerData) -> str:
         folder = folders[finding.directory]
         source = finding.path if finding.has_image_files else f"{finding.directory}/."
         steps.append(join(("docker", "cp", f"{container}:{source}", folder)))
-        if (
-            finding.has_image_files and finding.kind == "SQLite"
-        ):  # after a crash, the log has data
+        # After a crash, the log has data.
+        if finding.has_image_files and finding.kind == "SQLite":
             log = quote(f"{container}:{finding.path}-wal")
             steps.append(f"(docker cp {log} {folder} 2>/dev/null || true)")
     owners = {

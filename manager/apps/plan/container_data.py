@@ -126,4 +126,5 @@ def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
 
 
 def _target(services: Iterable[str]) -> str:
-    return f"{HOST_USAGE.path()}?{urlencode([('service', service) for service in sorted(services)])}"
+    query = urlencode([("service", service) for service in sorted(services)])
+    return f"{HOST_USAGE.path()}?{query}"

@@ -61,7 +61,7 @@ def new_engine(root: Path) -> Engine:
         instance="i",
         host_features=HostFeatures(cgroup_parent="/shoal", cgroup_v2=True),
     )
-    absent, clock = SimpleNamespace(network_names={}), SystemClock()
+    absent, clock = SimpleNamespace(network_names={}, layers=None), SystemClock()
     volumes, links = Volumes(root / "volumes", clock), engine_links(root / "records")
     return Engine(settings, absent, absent, absent, volumes, links, clock)
 
