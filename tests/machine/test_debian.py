@@ -379,6 +379,20 @@ def test_containers_survive_restart_and_kill_of_the_systemd_unit(machine: Machin
     assert machine.until("docker service ls | grep -o 1/1") == "1/1"
 
 
+def test_names_resolve_while_the_systemd_unit_is_stopped(machine: Machine) -> None:
+    machine.run("docker network create names")
+    machine.run("docker run -d --name named --network names busybox httpd -f")
+    pid = machine.run("docker inspect -f '{{.State.Pid}}' named")
+    address = machine.run("docker exec named hostname -i").split()[0]
+    lookup = f"nsenter -t {pid} -m -n -r /bin/nslookup -type=a named. 127.0.0.11"
+    machine.run("systemctl stop shoal")
+    assert address in machine.run(lookup)
+    machine.run("systemctl start shoal")
+    machine.until("! pgrep -x shoal-dns")
+    assert address in machine.run(lookup)
+    machine.run("docker rm -f named && docker network rm names")
+
+
 def test_services_restart_after_a_power_cut(machine: Machine) -> None:
     before = machine.run(_LIVES)
     machine.run(f"{_CREATE} --name late busybox sleep 100000")
