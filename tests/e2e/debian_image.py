@@ -45,21 +45,21 @@ def import_debian_image(cluster: Cluster, host: str) -> None:
     cluster.docker(host, "import", "-c", f"ENV PATH={_PATH}", str(debian_archive()), NAME)
 
 
-def debian_archive(packages: str = _PACKAGES) -> Path:
+def debian_archive(packages: str = _PACKAGES, suite: str = "bookworm") -> Path:
     """Return a root file system with these packages, cached until this file changes."""
-    recipe = hashlib.sha256(Path(__file__).read_bytes() + packages.encode()).hexdigest()[:16]
-    archive = ROOT / "build" / "debian-image" / f"{recipe}.tar"
+    recipe = hashlib.sha256(Path(__file__).read_bytes() + f"{suite} {packages}".encode())
+    archive = ROOT / "build" / "debian-image" / f"{recipe.hexdigest()[:16]}.tar"
     if not archive.exists():
         archive.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=archive.parent) as directory:
-            _make(Path(directory) / "root", Path(directory) / "tar", packages)
+            _make(Path(directory) / "root", Path(directory) / "tar", packages, suite)
             (Path(directory) / "tar").rename(archive)
     return archive
 
 
-def _make(root: Path, archive: Path, packages: str) -> None:
+def _make(root: Path, archive: Path, packages: str, suite: str) -> None:
     extract = ("mmdebstrap", "--variant=extract", f"--include={packages}")
-    run_logged(root.with_name("log"), *extract, "bookworm", str(root))
+    run_logged(root.with_name("log"), *extract, suite, str(root))
     subprocess.run(["chroot", root, "/bin/busybox", "--install", "-s", "/bin"], check=True)
     write_files(root, _FILES)
     (root / "usr/bin/start-postgres").chmod(0o755)
