@@ -38,6 +38,18 @@ class Comparison(Struct, frozen=True):
         return before.place_of(self.old) if is_untouched or is_used else None
 
     @property
+    def predecessor(self) -> Server | None:
+        """The old server, if the new one gets its files."""
+        return self.old if self.old and self._keeps_data(self.old) else None
+
+    @property
+    def data_places(self) -> list[Place]:
+        """Where the files are; all mounts if the server's usual directory is in none."""
+        layout, known = self.site.new, self.earlier_place or self.place
+        places = (known,) if known else (*layout.mounts.values(), *layout.adopted.values())
+        return [place for place in places if place]
+
+    @property
     def has_other_image(self) -> bool:
         before = self.site.old
         return before is not None and before.container.image != self.site.new.container.image
@@ -78,6 +90,12 @@ class Comparison(Struct, frozen=True):
             is_started=new.is_started,
         )
 
+    def files_major(self, versions: Versions) -> str:
+        """Return the version of PostgreSQL's files, or that of their last server, or ""."""
+        if files := self._files(versions):
+            return versions[files]
+        return self.predecessor.version if self.predecessor else ""
+
     def _files(self, versions: Versions) -> Place | None:
         place = self.place
         for known in (place, self.earlier_place):
@@ -108,8 +126,8 @@ class Comparison(Struct, frozen=True):
 
     def apparent_change(self) -> str:
         """Describe a change of the version that the service's data may not survive; or ""."""
-        old, new = self.old, self.new
-        if old is None or not (old.version and new.version and self._keeps_data(old)):
+        old, new = self.predecessor, self.new
+        if old is None or not (old.version and new.version):
             return ""
         if old.product is not new.product:
             is_risky = {old.product, new.product} == {Product.MYSQL, Product.MARIADB}

@@ -1,5 +1,6 @@
-"""What is certain about a PostgreSQL server that would not open its files. Pure."""
+"""What a plan's images mean for the files of its databases. Pure."""
 
+from enum import Enum, auto
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -55,6 +56,34 @@ class Mismatch(Struct, frozen=True, kw_only=True):
     is_started: bool
 
 
+class Effect(Enum):
+    """What a transition asks of the user.
+
+    Attributes:
+        RISK: a confirmation.
+        FOLLOW_UP: a command afterwards. So it is a risk for a schedule, which nobody watches.
+        CONVERSION: nothing, because the user chose an image or setting that converts the files.
+    """
+
+    RISK = auto()
+    FOLLOW_UP = auto()
+    CONVERSION = auto()
+
+
+class Transition(Struct, frozen=True, kw_only=True):
+    """A change of a database's image that is never refused, and that Shoal does not convert.
+
+    Attributes:
+        service: its full name.
+        sources: the volumes and host paths that may have its files.
+    """
+
+    service: str
+    sources: frozenset[str]
+    effect: Effect
+    text: str
+
+
 class Findings(Struct, frozen=True, kw_only=True):
     """The certain mismatches of a plan, and the changes that only may be harmful.
 
@@ -64,3 +93,4 @@ class Findings(Struct, frozen=True, kw_only=True):
     mismatches: tuple[Mismatch, ...] = ()
     suspected: tuple[Mismatch, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
+    transitions: tuple[Transition, ...] = ()

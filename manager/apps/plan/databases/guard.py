@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, UpdateImages
 from manager.apps.plan.databases import wording
-from manager.apps.plan.databases.findings import Findings
+from manager.apps.plan.databases.findings import Effect, Findings, Transition
 from manager.apps.plan.planner import DeployPlan
 from manager.view import View
 from shoal.model.apps.risks import RiskKind, service_risk
@@ -45,11 +45,29 @@ def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> De
         refusals.append(f"{risk.message}. {advice}. To start it anyway, {_override(intent)}")
     if refusals:
         raise InvalidArgument.listing(refusals)
+    warnings = list(plan.warnings)
+    for transition in found.transitions:
+        if intent.swap and transition.sources.intersection(intent.swap.restored):
+            continue
+        risk = service_risk(
+            RiskKind.DATABASE_VERSION, specs[transition.service], transition.text
+        )
+        if _is_risky(transition, intent):
+            risks.append(risk)
+        else:
+            warnings.append(risk.message)
+    warnings += (risk.message for risk in risks if risk.service in overridden)
     return replace(
         plan,
-        risks=(*plan.risks, *(risk for risk in risks if risk.service not in overridden)),
-        warnings=(*plan.warnings, *(r.message for r in risks if r.service in overridden)),
+        risks=(*plan.risks, *dict.fromkeys(r for r in risks if r.service not in overridden)),
+        warnings=tuple(dict.fromkeys(warnings)),
     )
+
+
+def _is_risky(transition: Transition, intent: Intent) -> bool:
+    if transition.effect is Effect.FOLLOW_UP:
+        return isinstance(intent, UpdateImages) and intent.is_scheduled
+    return transition.effect is Effect.RISK
 
 
 def _is_restoring(view: View, app: str) -> bool:

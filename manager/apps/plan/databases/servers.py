@@ -14,6 +14,8 @@ from shoal.model.spec.task import ContainerSpec
 HOME = "/var/lib/postgresql"
 OLD_PGDATA = f"{HOME}/data"
 """Of the official images up to 17."""
+ALPINE = "Alpine"
+AUTO_UPGRADE = "MARIADB_AUTO_UPGRADE"
 _ENTRYPOINT = "docker-entrypoint.sh"
 _BITNAMI = "/opt/bitnami/scripts/postgresql"
 _SETTINGS = ("PGDATA", "PATH", "POSTGRESQL_DATA_DIR", "POSTGRESQL_VOLUME_DIR")
@@ -72,6 +74,7 @@ class Server(Struct, frozen=True, kw_only=True):
         is_chosen: the service sets the directory.
         may_redirect: the directory may only hold settings, which name another one.
         upgrades: the image converts the files of earlier versions.
+        system: the distribution whose C library sorts PostgreSQL's text; empty if unknown.
     """
 
     product: Product
@@ -83,6 +86,12 @@ class Server(Struct, frozen=True, kw_only=True):
     is_chosen: bool = False
     may_redirect: bool = False
     upgrades: bool = False
+    system: str = ""
+
+    @property
+    def series(self) -> str:
+        """The version without its patch level."""
+        return ".".join(self.version.split(".")[:2])
 
     def is_older_than(self, version: str) -> bool:
         """Compare as many numbers as both have: `8` may be any `8.4`."""
@@ -117,7 +126,8 @@ def server_of(container: ContainerSpec, image: ImageLaunch | None) -> Server | N
     entrypoint = container.command or launch.entrypoint
     args = container.args or (() if container.command else launch.cmd)
     words = [word for word in (*entrypoint, *args) if word]
-    if words and _is_known_entrypoint(words[0], container):
+    has_entrypoint = bool(words) and _is_known_entrypoint(words[0], container)
+    if has_entrypoint:
         del words[0]
     if any(_CLIENTS.fullmatch(posixpath.basename(word)) for word in words[:1]):
         return None
@@ -134,6 +144,9 @@ def server_of(container: ContainerSpec, image: ImageLaunch | None) -> Server | N
         directory = _option(words, "(?:--|-c)?data[_-]directory=") or given or pgdata
         if not directory.startswith("/"):
             directory, doubt = OLD_PGDATA, doubt or "its data directory is not known"
+    upgrades = "PGTARGET" in env or "pgautoupgrade" in container.image
+    if product is Product.MARIADB and has_entrypoint:
+        upgrades = (env | own).get(AUTO_UPGRADE, "") not in ("", "0")
     return Server(
         product=product,
         version=version,
@@ -143,7 +156,8 @@ def server_of(container: ContainerSpec, image: ImageLaunch | None) -> Server | N
         doubt=doubt,
         is_chosen=directory != default,
         may_redirect=directory == given,
-        upgrades="PGTARGET" in env or "pgautoupgrade" in container.image,
+        upgrades=upgrades,
+        system=_system(env),
     )
 
 
@@ -179,6 +193,16 @@ def _declared(env: Mapping[str, str], own_path: str) -> tuple[Product | None, st
             if version := _version(env.get(variable, "")):
                 return product, version
     return None, ""
+
+
+def _system(env: Mapping[str, str]) -> str:
+    """Return the base of an official PostgreSQL image, or of one that is built on it.
+
+    Debian 12's packages are `pgdg120` or `pgdg12`. Only Alpine's images compile the source.
+    """
+    if found := re.search(r"pgdg([89]|\d\d)0?\+", env.get("PG_VERSION", "")):
+        return f"Debian {found[1]}"
+    return ALPINE if "PG_SHA256" in env else ""
 
 
 def _version(text: str) -> str:

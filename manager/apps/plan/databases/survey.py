@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.intents.kinds import Restore
+from manager.apps.intents.kinds import Restore, Rollback
 from manager.apps.plan.databases import wording
-from manager.apps.plan.databases.comparison import Comparison
+from manager.apps.plan.databases.comparison import Comparison, Versions
 from manager.apps.plan.databases.evidence import Evidence
-from manager.apps.plan.databases.findings import Findings, Mismatch
+from manager.apps.plan.databases.findings import Findings, Mismatch, Transition
 from manager.apps.plan.databases.servers import (
     Product,
     Server,
@@ -16,6 +16,7 @@ from manager.apps.plan.databases.servers import (
     server_of,
 )
 from manager.apps.plan.databases.sites import Layout, Site, data_targets, sites_of
+from manager.apps.plan.databases.transitions import postgres_transition, series_transition
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
@@ -45,12 +46,18 @@ async def survey_databases(
     after = Draft(view)
     after.apply((*plan.all_changes, *plan.placement_changes))
     survey = _Survey(view, plan.services, operations, Evidence(operations.me, ask))
-    checks = (survey.check(step, site) for step in steps for site in sites_of(after, step))
+    is_rollback = isinstance(target.intent, Rollback)
+    checks = (
+        survey.check(step, site, is_rollback=is_rollback)
+        for step in steps
+        for site in sites_of(after, step)
+    )
     found = dict.fromkeys(await run_all(checks))
     return Findings(
         mismatches=tuple(finding for finding in found if isinstance(finding, Mismatch)),
         suspected=tuple(survey.suspected),
         risks=tuple(finding for finding in found if isinstance(finding, RiskyChange)),
+        transitions=tuple(finding for finding in found if isinstance(finding, Transition)),
     )
 
 
@@ -88,7 +95,9 @@ class _Survey:
         self._evidence = evidence
         self.suspected: list[Mismatch] = []
 
-    async def check(self, step: ServiceStep, site: Site) -> Mismatch | RiskyChange | None:
+    async def check(
+        self, step: ServiceStep, site: Site, *, is_rollback: bool
+    ) -> Mismatch | RiskyChange | Transition | None:
         # The node has the old image, so other programs cost no request to a registry.
         old_login = self._login(step, step.before.spec) if step.before else ""
         old = await self._server(site, site.old, old_login) if site.old else None
@@ -100,11 +109,13 @@ class _Survey:
         if new.product is Product.POSTGRES:
             found = await self._of_postgres(step, comparison)
         else:
-            found = (change := comparison.apparent_change()) and wording.downgrade(change)
+            found = series_transition(step.spec, comparison, is_rollback=is_rollback)
         if isinstance(found, Mismatch):
             return found
         if not found or not is_on(step.spec.labels, PIN_VOLUMES, default=True):
             return None
+        if isinstance(found, Transition):
+            return found
         return service_risk(RiskKind.DATABASE_VERSION, step.spec, found)
 
     async def _server(self, site: Site, layout: Layout, login: str) -> Server | None:
@@ -122,13 +133,22 @@ class _Survey:
             return registry_auth_of(self._sealer, service)
         return login
 
-    async def _of_postgres(self, step: ServiceStep, comparison: Comparison) -> Mismatch | str:
-        """Return what is certain, or else the text of a risk; "" if there is neither."""
-        node, new, places = comparison.site.node, comparison.new, comparison.places_to_read
+    async def _of_postgres(
+        self, step: ServiceStep, comparison: Comparison
+    ) -> Mismatch | Transition | str | None:
+        node, places = comparison.site.node, comparison.places_to_read
         answers = await run_all(self._evidence.versions(node, place) for place in places)
         versions = {p: major for answer in answers for p, major in (answer or {}).items()}
+        found = self._of_major(step, comparison, versions, is_read=None not in answers)
+        return found or postgres_transition(step.spec, comparison, versions)
+
+    def _of_major(
+        self, step: ServiceStep, comparison: Comparison, versions: Versions, *, is_read: bool
+    ) -> Mismatch | str:
+        """Return what is certain, or else the text of a risk; "" if there is neither."""
+        node, new = comparison.site.node, comparison.new
         change = comparison.apparent_change()
-        if None in answers and comparison.place not in versions:
+        if not is_read and comparison.place not in versions:
             return change and wording.unchecked(change, wording.why_unread(node))
         if not new.version:
             return wording.UNKNOWN_IMAGE if versions and comparison.has_other_image else ""

@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.intents.kinds import DataSwap, Deploy, Rollback
-from manager.apps.plan.databases.findings import Findings, Mismatch
+from manager.apps.plan.databases.findings import Effect, Findings, Mismatch
 from manager.apps.plan.databases.servers import HOME, may_be_postgres
 from manager.apps.plan.databases.switches import kept_copies, requesting, switch_for, unfinished
 from manager.apps.plan.planner import DeployPlan
@@ -55,6 +55,8 @@ def with_upgrades(
                 change=lambda later: requesting(later, app, job, switches, now),
             )
             intent = replace(intent, swap=swap)
+        elif any(change.effect is Effect.CONVERSION for change in found.transitions):
+            notices = ["--upgrade-data has no effect: the image converts the data by itself"]
         elif not intent.is_unbuilt:
             notices = ["no data is upgraded: no service changes to a newer major PostgreSQL"]
         plan = replace(plan, notices=(*plan.notices, *notices))

@@ -79,10 +79,3 @@ def unchecked(change: str, reason: str) -> str:
         f" has not checked the files, because {reason}. Keep the version, unless the data is"
         " already converted"
     )
-
-
-def downgrade(change: str) -> str:
-    return (
-        f"it goes {change}, which may refuse or damage the existing files. Keep the image, or"
-        " load a dump into a new volume"
-    )

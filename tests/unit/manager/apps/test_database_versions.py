@@ -299,10 +299,10 @@ async def test_downgrade_of_other_databases_is_risky(shop):
             env=(f"MARIADB_VERSION={version}",), cmd=("mariadbd",)
         )
     for at, old, older, harmless in (
-        ("/var/lib/mysql", "mariadb:latest", "mariadb:lts", "mariadb:11.10"),
+        ("/var/lib/mysql", "mariadb:latest", "mariadb:lts", "mariadb:11.4.10"),
         ("/var/lib/mysql", "mysql:8.4", "mysql:8.0.36", "mysql:8"),
-        ("/var/lib/mysql", "mysql:5.7", "mariadb:10.1", "mysql:8"),
-        ("/data/db", "mongo:8.0", "mongo:7-jammy", "mongo:8.2"),
+        ("/var/lib/mysql", "mysql:5.7", "mariadb:10.1", "mysql:5.7.44"),
+        ("/data/db", "mongo:8.0", "mongo:7-jammy", "mongo:8.0.2"),
         ("/bitnami/mongodb", "bitnami/mongodb:8.0", "bitnami/mongodb:7.0", "bitnami/mongodb:8"),
     ):
         await shop.deploy(db(old, at))
