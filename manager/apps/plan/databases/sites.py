@@ -80,8 +80,8 @@ def sites_of(after: View, step: ServiceStep) -> Iterator[Site]:
             continue
         names = record.names if record and record.node_id == node.id else {}
         adopted = {clean_path(path): Place("volume", name) for path, name in names.items()}
-        if new := _layout(service, slot, node, adopted):
-            old = _layout(step.before, slot, node, adopted) if step.before else None
+        if new := layout_of(service, slot, node, adopted):
+            old = layout_of(step.before, slot, node, adopted) if step.before else None
             yield Site(node, old, new)
 
 
@@ -104,7 +104,7 @@ def _slots(view: View, step: ServiceStep) -> set[tuple[int, NodeID]]:
     return {(1, node.id) for node in sorted(allowed, key=is_lost)[:1]}
 
 
-def _layout(
+def layout_of(
     service: Service, slot: int, node: Node, adopted: Mapping[str, Place]
 ) -> Layout | None:
     if (written := service.spec.task_template.container_spec) is None:
