@@ -11,9 +11,10 @@ from manager.lifecycle.job_reruns import why_not_again
 from manager.lifecycle.one_shots import is_certain_member, is_reachable
 from manager.view import View
 from shoal.model.apps.one_shot import ServiceUptime
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job
 from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.stored_causes import Why, parse_cause
 
 
@@ -47,3 +48,8 @@ def _why_not_twice(view: View, service: Service) -> str:
     waits = stored_dependencies(view, app_of(service.spec.labels))
     names = all_dependencies(waits, service.spec.name)
     return why_not_again(view, service, filter(None, map(view.service_named, names)))
+
+
+def left_to_admin(spec: ServiceSpec) -> str:
+    """Return the notice about a privileged service that a deployer's command leaves ended."""
+    return f"service {short_name(spec)} has ended, and only an admin may start it"

@@ -5,7 +5,7 @@ from shlex import quote
 
 from msgspec import Struct, field
 
-from manager.lifecycle.ended_services import starts_with_deploy, why_not_started
+from manager.lifecycle.ended_services import left_to_admin, starts_with_deploy, why_not_started
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import app_of, short_name
@@ -50,7 +50,7 @@ def choose_ended(
         to_start = f"To run it again, use `shoal app start {target}`"
         has_ended = tasks.given_up or (tasks.completed and not is_job(service.spec))
         if has_ended and name not in named and needs_admin(service):
-            choice.notices.append(f"service {key} has ended, and only an admin may start it")
+            choice.notices.append(left_to_admin(service.spec))
             continue
         if tasks.given_up and is_job(service.spec) and name not in named:
             choice.notices.append(f"job {key} has failed. {to_start}")

@@ -1,7 +1,6 @@
 """The store writes of one stored rollout. They fail once another request has overruled it."""
 
 from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
 from manager.data_locks import awaited_work
+from manager.lifecycle.ended_services import left_to_admin
 from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.store.draft import Draft
 from manager.store.keyed_changes import delete, put
@@ -93,8 +93,17 @@ class RolloutWriter(ServiceWriter):
         await super().apply(step)
         keeps_tasks = self._starts and not step.replaces_tasks
         if keeps_tasks and is_exited_server(self._memory, step.before):
-            with suppress(PermissionDenied):  # it stays ended until an admin starts it
+            try:
                 await self.commit(decide)
+            except PermissionDenied:
+                await self._notify(left_to_admin(step.spec))
+
+    async def _notify(self, notice: str) -> None:
+        await self.save(
+            lambda rollout: replace(
+                rollout, notices=tuple(dict.fromkeys((*rollout.notices, notice)))
+            )
+        )
 
     @override
     def _entering(

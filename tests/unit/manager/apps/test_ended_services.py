@@ -233,6 +233,7 @@ async def test_privileged_service_that_has_exited_holds_up_no_deployer(shop: App
     await shop.manager.create(account(*DEPLOYER))
     with acting_as(caller(*DEPLOYER)):
         assert (await shop.deploy(project(certbot=certbot, web="web:2"))).succeeded
+        assert "service certbot has ended, and only an admin may start it" in shop.notices
         await stop(shop, "web")
         assert [failure.service for failure in (await start(shop)).failures] == ["certbot"]
     assert "only an admin may start it" in shop.notices
