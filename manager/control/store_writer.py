@@ -8,7 +8,7 @@ written.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Protocol, TypeVar
 
 import structlog
@@ -26,6 +26,7 @@ from manager.store.read_barrier import ReadBarrier
 from manager.view import View
 from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.aio.stalls import awake_timeout
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
@@ -68,6 +69,14 @@ class WriteChecks(Protocol):
 
     def known_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
         """The same in a given view, by the nodes' last reports: it neither waits nor fails."""
+
+
+def needs_admin(
+    checks: WriteChecks, view: View, spec: ServiceSpec, *, untrusted: Collection[str] = ()
+) -> bool:
+    """Whether a service is privileged, and the caller is no admin or its name `untrusted`."""
+    is_guarded = caller_is_limited() or spec.name in untrusted
+    return is_guarded and bool(checks.known_privileges(view, spec))
 
 
 class StoreWriter:

@@ -1,10 +1,11 @@
 """Chooses which of an app's ended services a start runs again. Pure."""
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from shlex import quote
 
 from msgspec import Struct, field
 
+from manager.apps.plan.reruns import NeedsAdmin
 from manager.lifecycle.ended_services import left_to_admin, starts_with_deploy, why_not_started
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View, is_stopped
@@ -31,7 +32,7 @@ def choose_ended(
     view: View,
     services: Iterable[Service],
     named: Collection[str],
-    needs_admin: Callable[[Service], bool],
+    needs_admin: NeedsAdmin,
     *,
     is_whole_start: bool,
 ) -> EndedChoice:
@@ -49,7 +50,7 @@ def choose_ended(
         target = quote(f"{app_of(service.spec.labels)}/{key}")
         to_start = f"To run it again, use `shoal app start {target}`"
         has_ended = tasks.given_up or (tasks.completed and not is_job(service.spec))
-        if has_ended and name not in named and needs_admin(service):
+        if has_ended and name not in named and needs_admin(service.spec):
             choice.notices.append(left_to_admin(service.spec))
             continue
         if tasks.given_up and is_job(service.spec) and name not in named:

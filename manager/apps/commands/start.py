@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from datetime import timedelta
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -22,13 +23,13 @@ from manager.apps.specs.service_watch import blaming
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
+from manager.control.store_writer import needs_admin
 from manager.lifecycle.ended_services import is_server
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
@@ -66,14 +67,10 @@ class Start:
             for name, service in needed.items()
             if not restarts or is_stopped(view, service) or name not in named
         ]
-
-        def needs_admin(service: Service) -> bool:
-            privileges = operations.checks.known_privileges
-            return caller_is_limited() and bool(privileges(view, service.spec))
-
+        is_denied = partial(needs_admin, operations.checks, view)
         asked_for = named if names and not restarts else ()
         self._ended = choose_ended(
-            view, others, asked_for, needs_admin, is_whole_start=not (names or restarts)
+            view, others, asked_for, is_denied, is_whole_start=not (names or restarts)
         )
         # They had completed before, as certbot does with its port, and may do so again.
         self._may_complete = self._ended.completed - set(named if names else ())

@@ -7,6 +7,7 @@ is blocked for so long loses its lease.
 import asyncio
 from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -64,6 +65,7 @@ from manager.control.credentials import registry_auth_of
 from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
+from manager.control.store_writer import needs_admin
 from manager.replication.notices import app_notices
 from manager.source_grants import granted_paths
 from manager.store.draft import Draft
@@ -75,7 +77,6 @@ from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict
 from shoal.model.formats.registry_auth import decode_auth
-from shoal.model.spec.service import ServiceSpec
 
 
 class Planned(NamedTuple):
@@ -182,13 +183,9 @@ class Pipeline:
     def _plan(self, rendered: _Rendered, now: datetime) -> DeployPlan:
         (view, changes, state, target), operations = rendered, self._operations
         notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
-
-        def needs_admin(spec: ServiceSpec) -> bool:
-            is_guarded = caller_is_limited() or spec.name in target.untrusted
-            return is_guarded and bool(operations.checks.known_privileges(view, spec))
-
+        is_denied = partial(needs_admin, operations.checks, view, untrusted=target.untrusted)
         sealer, ids = operations.sealer, operations.ids
-        plan = Planner(view, state, target, sealer, now, ids, needs_admin).plan()
+        plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)
