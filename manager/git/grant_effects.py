@@ -14,11 +14,11 @@ _ROOT = "become root on every node"
 _SOCKETS = ("/run/docker.sock", "/var/run/docker.sock", "/run/shoal", "/var/run/shoal")
 _KEYS = (
     *("/var/lib/shoal", "/etc/shoal", "/etc/shadow", "/etc/ssh", "/root/.ssh", "/proc"),
-    *(f"{run}/{name}" for run in ("/run", "/var/run") for name in ("dbus", "systemd")),
+    *("/run", "/var/run"),  # the sockets of system services
 )
 _SYSTEM = (
-    *("/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/root", "/run", "/sbin"),
-    *("/sys", "/usr", "/var/run", "/var/spool"),
+    *("/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/root", "/sbin"),
+    *("/sys", "/usr", "/var/spool"),
 )
 
 
@@ -40,20 +40,26 @@ def effect_of(view: View, app: str, grant: Grant, others: Collection[Grant]) -> 
         if any(mount.source == grant.name for mount in volume_mounts(service.spec))
     )
     shared = f", also mounted by {first_names(users, _NAMED)}" if users else ""
-    return f"{verb} all data in the volume {grant.name}{shared}"
+    return f"{verb} all data in the volume {grant.name}{shared}{_sockets(grant)}"
+
+
+def _sockets(grant: Grant) -> str:
+    """A read-only mount does not prevent connections, and a socket can appear at any time."""
+    despite = "" if grant.mode == WRITABLE else " (even with :ro)"
+    return f", and send commands to any socket there{despite}"
 
 
 def _of_path(grant: Grant, verb: str, others: Collection[Grant]) -> str:
     path = PurePosixPath(grant.name)
     if path.name == "docker.sock" or _overlaps(path, _SOCKETS):
         return f"{_ROOT} and control the cluster: {path} gives the Docker socket, even with :ro"
-    text = f"{verb} all of {path} on any node"
+    text = f"{verb} all of {path} on any node{_sockets(grant)}"
     for other in others:
         is_writable = (other.kind, other.mode) == (GrantKind.HOST_PATH, WRITABLE)
         if is_writable and PurePosixPath(other.name) in path.parents:
             return f"{_ROOT}: through {other.name}, it can make {path} a link to any other path"
     if _overlaps(path, _KEYS) or (grant.mode == WRITABLE and _overlaps(path, _SYSTEM)):
-        return f"{text}, which can be enough to become root there"
+        return f"{text}, which can be enough to become root on that node"
     return text
 
 

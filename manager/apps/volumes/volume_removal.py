@@ -9,10 +9,10 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
+from manager.apps.records.version_notes import note_of
 from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
-from manager.source_grants import reserved_volumes
 from manager.store.keyed_changes import delete, edit
 from manager.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
@@ -22,9 +22,11 @@ from shoal.model.apps.records import ExternalVolumes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError, Conflict, NotFound
+from shoal.model.git.grants import GitGrants
+from shoal.model.git.sources import TOKEN_PREFIX
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 _ATTEMPTS = 10
 """A node removes the container of a stopped task a moment after it reports its end."""
@@ -56,6 +58,7 @@ class AppVolumes:
         recorded = self._record.names if self._record is not None else ()
         self._external = {*is_own, *recorded} - self._own
         self._once_own = {name for spec in history for name in _own_volumes(app, spec)}
+        self._granted = _possibly_granted(view, app, versions)
         self.anonymous = {
             name: f"it is the anonymous volume of {short_name(service.spec)} at {path} on"
             f" {record.hostname}"
@@ -124,7 +127,7 @@ class AppVolumes:
         """A push can declare a granted volume as the app's, and versions outlast the grant."""
         if item.app or item.name in self.anonymous or item.name.startswith(f"{self._app}_"):
             return False
-        return bool(caller_apps() or reserved_volumes(self._view, self._app, [item.name]))
+        return bool(caller_apps()) or any(may_be_same(item.name, n) for n in self._granted)
 
     def _other_users(self, item: InventoryItem) -> Iterator[str]:
         view = self._view
@@ -164,6 +167,15 @@ def keeping_anonymous_volumes(view: View, service: Service, now: datetime) -> It
     """Yield the changes that keep a node from deleting them with the service's container."""
     if (record := adopted_volumes(view, service)) and (node := view.node(record.node_id)):
         yield from anonymous_volumes.replacing(view, service, node, {}, now)
+
+
+def _possibly_granted(view: View, app: str, versions: Iterable[AppVersion]) -> set[str]:
+    """Return the granted volumes, and all that a push has mounted: a grant may have ended."""
+    names = record.volumes if (record := view.keyed(GitGrants, app)) else set()
+    for version in versions:
+        if (note := note_of(view, version)) and note.person == TOKEN_PREFIX + app:
+            names.update(*map(named_volumes, version.services.values()))
+    return names
 
 
 def _own_volumes(app: str, spec: ServiceSpec) -> Iterator[str]:

@@ -439,3 +439,30 @@ def test_removal_of_the_app_keeps_a_granted_volume_that_it_did_not_create(is_by_
         assert (removal.volumes, removal.kept_volumes) == (("shop_own on w1",), ("media",))
 
     with_source(test)()
+
+
+@pytest.mark.parametrize("ending", ["revoke", "git rm"])
+def test_admins_removal_of_the_app_keeps_a_formerly_granted_volume(ending):
+    async def test(app: Source) -> None:
+        await app.grant("volume media")
+        assert await app.push(compose(*MEDIA)) == ""
+        if ending == "revoke":
+            assert await app.push(compose("")) == ""
+            tasks = [task for task in app.git.memory.tasks() if task.ended]
+            await app.git.manager.write(*map(Delete, tasks))
+            await app.grant(RevokeAll=True)
+        else:
+            await app.git.send("DELETE", "shop/git")
+        remover = Nodes(app.cluster, volume("media", app="")).remover
+        for removal in (await remover.plan(), await remover.remove()):
+            assert (removal.volumes, removal.kept_volumes) == ((), ("media",))
+
+    with_source(test)()
+
+
+@with_source
+async def test_read_only_grants_say_that_sockets_stay_usable(app: Source):
+    shown = await app.grant("host-path /run/podman:ro", "host-path /srv:ro", "volume media:ro")
+    effects = [grant["Effect"] for grant in shown["Grants"]]
+    assert all("socket" in effect for effect in effects)
+    assert ["become root" in effect for effect in effects] == [True, False, False]
