@@ -78,6 +78,7 @@ def service_row(view: View, standing: Standing, host: NodeID) -> ServiceRow:
         updated_at=service.updated_at,
         can_roll_back=service.previous_spec is not None,
         has_ended=status.has_ended,
+        activity=status.activity,
         rollout=_rollout(view, standing),
         scaling=status.scaling,
         canary=canary_mode(view, service.id),

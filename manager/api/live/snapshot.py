@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.live.rows import canary_mode, node_row, service_row, task_row
+from manager.apps.status.data_activity import data_activity
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
@@ -63,6 +64,7 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
             or rows.standing is not standing
             or rows.fault != fault
             or rows.service.canary != canary_mode(view, identity)
+            or rows.service.activity != data_activity(view, standing.service)
         ):
             outdated = OutdatedTasks(view, standing.service)
             tasks = (task_row(task, outdated) for task in view.tasks_of_service(identity))

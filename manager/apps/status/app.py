@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from manager.apps.records.history_store import read_history
 from manager.apps.status.canaries import running_canary
+from manager.apps.status.data_activity import data_activity
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.ingress.traefik_service import active_settings
@@ -97,6 +98,8 @@ def service_status(
 ) -> ServiceStatus:
     """Return the status of one service, whether or not it belongs to an app."""
     state, message = _state(view, service, tasks)
+    if activity := data_activity(view, service):
+        message = f"the rollout is {activity}, and the app starts again afterwards"
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
     running = max(tasks.ready, of_any_spec)
     return ServiceStatus(
@@ -105,6 +108,7 @@ def service_status(
         image=image_of(service.spec),
         state=state,
         message=message,
+        activity=activity,
         running=running,
         down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
         has_ended=_has_ended(view, service, tasks),

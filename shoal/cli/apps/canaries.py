@@ -90,13 +90,13 @@ def print_hold(app: str, canaries: Sequence[CanaryStatus]) -> None:
 def state_text(service: ServiceStatus) -> str:
     """Return a service's state, with its canary: `running (canary at 10%)`."""
     if (canary := service.canary) is None:
-        return service.state
+        return service.activity or service.state
     return f"{service.state} ({_canary_text(canary)})"
 
 
 def short_state(service: ServiceStatus) -> str:
     """Return the state of a service's canary, or without one its own."""
-    return _canary_text(service.canary) if service.canary else service.state
+    return _canary_text(service.canary) if service.canary else state_text(service)
 
 
 def _canary_text(canary: CanaryStatus) -> str:

@@ -41,7 +41,9 @@ async def _open(client: Client, arguments: argparse.Namespace) -> int:
             f"{name} has no URL: it has no domain that the ingress serves, and publishes no web"
             " port. Add a domain with `shoal domain add DOMAIN`"
         )
-    if all(service.state == "stopped" for service in services):
+    if busy := next((service for service in services if service.activity), None):
+        print(printable(f"{name} is not available: {busy.message}"), file=sys.stderr)
+    elif all(service.state == "stopped" for service in services):
         print(f"{name} is stopped: start it with `shoal app start {name}`", file=sys.stderr)
     print(printable(url), flush=True)
     if not arguments.no_open:

@@ -214,6 +214,8 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
             `paused`, `failing`, `waiting`, `stopping` or `stopped`; `message` says why.
+        activity: `upgrading data` or `restoring data` while a rollout keeps it stopped for
+            that. Clients show it in place of `state`.
         down: it should have running tasks, but has none. Never true for a job.
         has_ended: it has a task that is not restarted, and that a start of its app replaces.
         running: tasks that run and are healthy; of a job, those that have completed.
@@ -241,6 +243,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     scaling: ScalingStatus | None = None
     next_run: datetime | None = None
     run_started: datetime | None = None
+    activity: str = ""
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):

@@ -109,6 +109,7 @@ class ServiceRow(FullJSON, frozen=True, kw_only=True):
     scaling: ScalingStatus | None = None
     canary: str = ""
     candidate_of: str = ""
+    activity: str = ""
 
 
 class TaskRow(FullJSON, frozen=True, kw_only=True):

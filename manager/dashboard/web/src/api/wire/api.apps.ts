@@ -70,6 +70,7 @@ export interface ServiceStatus {
   Scaling?: ScalingStatus | null;
   NextRun?: string | null;
   RunStarted?: string | null;
+  Activity?: string;
 }
 
 export interface CanaryStatus {

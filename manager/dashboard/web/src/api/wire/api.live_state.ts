@@ -118,6 +118,7 @@ export interface ServiceRow {
   Scaling: ScalingStatus | null;
   Canary: string;
   CandidateOf: string;
+  Activity: string;
 }
 
 export interface RolloutRow {

@@ -35,7 +35,7 @@ export function AppActions(app: App) {
       {services.length > 0 && <RunCommand {...app} />}
       {change(
         "Start",
-        stopped.length > 0 || services.some(({ HasEnded }) => HasEnded),
+        stopped.some(({ Activity }) => !Activity) || services.some(({ HasEnded }) => HasEnded),
         "This starts the services that are stopped or have ended, in the order of their dependencies.",
         "primary",
       )}

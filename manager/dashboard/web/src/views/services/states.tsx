@@ -13,6 +13,8 @@ const SERVICE_TONES: Record<string, Tone> = {
   updating: "busy",
   starting: "busy",
   stopping: "busy",
+  "upgrading data": "busy",
+  "restoring data": "busy",
   running: "good",
 };
 const WORST_FIRST: Tone[] = ["bad", "warn", "busy", "good", "plain"];
@@ -25,7 +27,8 @@ const ENDED_TONES: Record<string, Tone> = {
   orphaned: "bad",
 };
 
-function serviceState({ State, Running, Desired, Canary }: ServiceRow): string {
+function serviceState({ State, Running, Desired, Canary, Activity }: ServiceRow): string {
+  if (Activity) return Activity;
   if (State === "running" && Canary) return Canary === "preview" ? Canary : "canary";
   if (["paused", "waiting"].includes(State) && Running === 0 && Desired > 0) return "down";
   return State === "running" && Desired === 0 ? "stopped" : State;
