@@ -16,7 +16,12 @@ from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network, protocol_of
 from shoal.model.formats.addresses import bracketed
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
+from shoal.model.ingress.port_readiness import (
+    IMAGE_PORT,
+    default_port,
+    depends_on_image,
+    route_port,
+)
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.ingress.traefik_options import Options
@@ -101,14 +106,13 @@ def task_address(view: View, task: Task) -> str:
 
 def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
     """Return the port for a route that sets none; 0 if missing, None if unknown yet."""
-    ports = _published(spec)
-    if not ports:
-        known = view.keyed(ExposedPorts, task.service_id)
-        if known is None or not known.by_image:
-            return None
-        # Until the leader has inspected a new image, assume the ports of the previous one.
-        ports = known.by_image.get(image_of(task.service_spec), [*known.by_image.values()][-1])
-    return default_port(ports)
+    published = _published(spec)
+    known = view.keyed(ExposedPorts, task.service_id) if depends_on_image(published) else None
+    if known is None or not known.by_image:
+        return default_port(published) or None
+    # Until the leader has inspected a new image, assume the ports of the previous one.
+    exposed = known.by_image.get(image_of(task.service_spec), [*known.by_image.values()][-1])
+    return route_port(published, exposed)
 
 
 def _published(spec: ServiceSpec) -> tuple[int, ...]:
@@ -151,7 +155,8 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         options = routes.backends.get(backend)
         if options is not None and not options.get("server", {}).get("url"):
             spec, server = _as_started(service, task, backend, options.get("server", {}))
-            ports.add(server.get("port") or default_port(_published(spec)) or IMAGE_PORT)
+            default = _default_port(view, spec, task) if _published(spec) else None
+            ports.add(server.get("port") or default or IMAGE_PORT)
     if not ports:
         return _any_port(task)
     uses_host_network = is_on_host_network(task_with_network(view, task).spec)
@@ -172,8 +177,8 @@ def _any_port(task: Task) -> RoutedPorts | None:
 
 
 def needs_exposed_ports(spec: ServiceSpec) -> bool:
-    """Whether a backend's port can come only from the image's exposed ports."""
-    return not _published(spec) and any(
+    """Whether a backend's port may come from the image's exposed ports."""
+    return depends_on_image(_published(spec)) and any(
         options is not None and not options.get("server", {}).keys() & {"port", "url"}
         for options in routes_of(spec).backends.values()
     )

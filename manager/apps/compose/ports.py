@@ -27,6 +27,7 @@ from shoal.model.ingress.domain_label import (
     parse_redirects,
     parse_routes,
 )
+from shoal.model.ingress.port_readiness import NON_HTTP_PORTS, default_port
 from shoal.model.run_options import AddressPort
 from shoal.model.shoal_labels import DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig
@@ -188,12 +189,12 @@ def _with_ports(
     if (exposed := _exposed(service)) and _has_router_without_port(service):
         service["expose"].notice(
             "routes of traefik labels take the published port or the image's: for this one, add"
-            f" traefik.http.services.NAME.loadbalancer.server.port={min(exposed)}"
+            f" traefik.http.services.NAME.loadbalancer.server.port={default_port(exposed)}"
         )
     candidates = domain_ports(service, ports)
     entries = []
     for route in routes:
-        entries.append(replace(route, port=route.port or min(candidates, default=0)))
+        entries.append(replace(route, port=route.port or default_port(candidates)))
         if not route.port and len(candidates) > 1:
             example = entries[-1].text
             given.refuse(f"the service has several ports: name one, as in {example}")
@@ -206,7 +207,8 @@ def domain_ports(service: Element, ports: Ports) -> frozenset[int]:
         return frozenset((target,))
     if (exposed := _exposed(service)) or ports.public:
         return frozenset(exposed)
-    return frozenset(port.target for port in ports.of_addresses if port.protocol == "tcp")
+    targets = frozenset(port.target for port in ports.of_addresses if port.protocol == "tcp")
+    return targets - NON_HTTP_PORTS
 
 
 def _has_router_without_port(service: Element) -> bool:

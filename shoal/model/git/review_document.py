@@ -20,7 +20,7 @@ from shoal.model.compose.domain_key import REDIRECT_KEY, WIRE_DOMAIN_KEY
 from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.git.reviews import REVIEW_LABEL, is_own_domain
 from shoal.model.ingress.domain_label import DOMAIN_LABEL, REDIRECT_LABEL, parse_routes
-from shoal.model.ingress.port_readiness import default_port
+from shoal.model.ingress.port_readiness import NON_HTTP_PORTS, default_port
 from shoal.model.ingress.routes import Routes, routes_of
 from shoal.model.shoal_labels import AT_UPDATES, COPIES, INITIAL_SIZE, JOB_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
@@ -181,7 +181,7 @@ def _ports_of_ingress(service: _Service) -> list[_Service]:
 def _port_labels(backend: str, service: _Service) -> dict[str, str]:
     """Return the labels that give routes the port which they took from a published one."""
     port = default_port([port.get("target") or 0 for port in _tcp_ports(service)])
-    if not port or _ports_of_ingress(service):
+    if not port or port in NON_HTTP_PORTS or _ports_of_ingress(service):
         return {}
     labels = (name.lower() for name in _labels_of(service))
     declared = {name.split(".")[3] for name in labels if name.startswith(_BACKENDS)}

@@ -16,8 +16,12 @@ OLD_PGDATA = f"{HOME}/data"
 """Of the official images up to 17."""
 ALPINE = "Alpine"
 AUTO_UPGRADE = "MARIADB_AUTO_UPGRADE"
-_ENTRYPOINT = "docker-entrypoint.sh"
-_BITNAMI = "/opt/bitnami/scripts/postgresql"
+_ENTRYPOINTS = (
+    "/usr/local/bin/docker-entrypoint.sh",
+    "/docker-entrypoint.sh",
+    "/usr/local/bin/immich-docker-entrypoint.sh",
+    "/opt/bitnami/scripts/postgresql/entrypoint.sh",
+)
 _SETTINGS = ("PGDATA", "PATH", "POSTGRESQL_DATA_DIR", "POSTGRESQL_VOLUME_DIR")
 _CLIENTS = re.compile(
     r"psql|pg_(dump(all)?|restore|isready|basebackup|receivewal)|pgbench|(vacuum|reindex|create)db"
@@ -227,8 +231,7 @@ def _is_known_entrypoint(program: str, container: ContainerSpec) -> bool:
     path = posixpath.join("/usr/local/bin", program)
     covered = [mount.target for mount in container.mounts]
     covered += (config.file.name for config in container.configs if config.file)
-    usual = (f"/usr/local/bin/{_ENTRYPOINT}", f"/{_ENTRYPOINT}", f"{_BITNAMI}/entrypoint.sh")
-    return path in usual and not any(is_within(path, clean_path(at)) for at in covered)
+    return path in _ENTRYPOINTS and not any(is_within(path, clean_path(at)) for at in covered)
 
 
 def _pgdata(env: Mapping[str, str]) -> str:
