@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -16,6 +16,7 @@ from agent.backups.databases.detection import (
     DataDirectory,
     data_directories,
     own_entries,
+    was_written,
 )
 from agent.backups.databases.own_files import OWN_FILES
 from agent.backups.databases.postgres import STANDBY_FILES
@@ -25,7 +26,7 @@ from agent.backups.files.snapshots import Summary
 from agent.backups.files.sqlite_copies import copy_databases
 from agent.backups.guards import check_room, guarded
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
-from agent.backups.served_directories import databases_in, served_directories
+from agent.backups.served_directories import Served, databases_in, served_directories
 from agent.backups.sqlite_mounts import file_mounts
 from agent.engine.container import Container
 from agent.engine.engine import Engine
@@ -39,10 +40,11 @@ from agent.engine.volume_replacement import (
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
 from shoal.model.volume_jobs import BackedUp, BackupJob
 from shoal.model.volumes.snapshot_content import (
     AFTER_DUMP,
+    DOUBT,
     OTHER_FILES,
     PART,
     DumpFormat,
@@ -52,6 +54,19 @@ from shoal.model.volumes.snapshot_content import (
 _SERVER_WAIT_SECONDS = 120
 _FILE_CLOCK_LAG_NS = 50_000_000
 """The kernel stamps files with a coarse clock."""
+_DOUBT_LENGTH = 1000
+_FILES_FOR_DUMP = (
+    "files that were in use took the place of a dump, and may be inconsistent or lack the"
+    " latest changes"
+)
+_SNAPSHOT_FOR_DUMP = (
+    "a snapshot of the files took the place of a dump, and lacks the data that was only in"
+    " memory or in another volume"
+)
+
+
+class _DumpFailed(FailedPrecondition):
+    """The container gave no dump. An error of restic or the storage is never one of these."""
 
 
 class VolumeBackup:
@@ -68,6 +83,7 @@ class VolumeBackup:
         self._files = Path(self._volume.mountpoint)
         self._warnings: list[str] = []
         self._doubts: list[str] = []
+        self._dump_error = ""
 
     async def run(self) -> BackedUp:
         reader = f"a backup ({new_hex_id()[:12]})"
@@ -84,27 +100,62 @@ class VolumeBackup:
             added=saved.data_added,
             warnings=(*dict.fromkeys(self._doubts), *self._warnings),
             doubts=tuple(dict.fromkeys(self._doubts)),
+            dump_error=self._dump_error,
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
         labels, users = await self._engine.seeder.labels(self._volume), await self._users()
-        name = self._volume.name
-        has_snapshots = self._engine.volumes.is_replicated(name)
-        if dump := dump_choice.choose_dump(name, users, has_snapshots=has_snapshots):
-            return await self._save_with_dump(dump, users, labels)
-        content = SnapshotContent(labels=labels)
-        if not has_snapshots:
-            return content, await self._save_files(users, content)
-        self._report("saving the files of a snapshot")
-        async with files_to_read(self._engine, name) as files:
-            return content, await snapshots.save_files(self._restic, files, self._tags(content))
+        content, dump = SnapshotContent(labels=labels), None
+        try:
+            if dump := self._choose_dump(users):
+                return await self._save_with_dump(dump, users, labels)
+        except _DumpFailed as error:
+            is_optional = dump is not None and dump.is_optional
+            if not (is_optional or self._job.falls_back):
+                raise
+            return content, await self._fall_back(content, str(error), is_optional=is_optional)
+        self._doubts += dump_choice.unmet_labels(users)
+        if not self._has_snapshots:
+            self._doubts += dump_choice.file_copy_warnings(self._in_use(users), users)
+        return content, await self._save_files(users, content)
+
+    @property
+    def _has_snapshots(self) -> bool:
+        return self._engine.volumes.is_replicated(self._volume.name)
+
+    def _choose_dump(self, users: Sequence[VolumeUser]) -> Dump | None:
+        try:
+            return dump_choice.choose_dump(
+                self._volume.name, users, has_snapshots=self._has_snapshots
+            )
+        except FailedPrecondition as error:
+            raise _DumpFailed(str(error)) from error
+
+    async def _fall_back(
+        self, content: SnapshotContent, dump_error: str, *, is_optional: bool
+    ) -> Summary:
+        """Save the files in place of a dump that has failed."""
+        self._doubts = [_SNAPSHOT_FOR_DUMP if self._has_snapshots else _FILES_FOR_DUMP]
+        if is_optional:
+            self._doubts.append(dump_error)
+        else:
+            self._dump_error = dump_error
+        try:
+            return await self._save_files(await self._users(), content)
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"{dump_error}; the files were not saved either: {error}"
+            ) from error
 
     def _tags(self, content: SnapshotContent) -> dict[str, str]:
         """Return all tags. `instance` gives a new volume of the same name its own history."""
         records = self._engine.volumes.assigned.replication.records
         uids = (record.uid for record in records if record.name == self._volume.name)
         instance = next(uids, self._volume.created_at.isoformat())  # the same on both nodes
-        return {**self._job.tags, **content.tags(), "instance": instance}
+        tags = {**self._job.tags, **content.tags(), "instance": instance}
+        if doubt := "; ".join(filter(None, dict.fromkeys((*self._doubts, self._dump_error)))):
+            tags[DOUBT] = doubt[:_DOUBT_LENGTH]
+        return tags
 
     async def _save_with_dump(
         self, dump: Dump, users: Sequence[VolumeUser], labels: Mapping[str, str]
@@ -156,8 +207,8 @@ class VolumeBackup:
         if (excluded := await asyncio.to_thread(find, self._files)) is None:
             return None
         tags = {PART: OTHER_FILES, **tags}
-        if not self._engine.volumes.is_replicated(self._volume.name):
-            return await self._save_live_files(users, tags, excluded, at)
+        if not self._has_snapshots:
+            return await self._save_live_files(users, lambda: tags, excluded, at)
         async with files_to_read(self._engine, self._volume.name) as files:
             excluded = await asyncio.to_thread(find, files) or []
             return await snapshots.save_files(
@@ -174,16 +225,26 @@ class VolumeBackup:
             env |= database.script_env(launch_of(container))
         title = f"the dump of service {dump.source.service}"
         script = Script(self._engine.execs, container, title, DIE_FIRST + text, env)
-        async with (
-            self._naming_oom_kills(container),
-            aclosing(script.read(settings.silent_seconds)) as output,
-        ):
+        async with aclosing(self._output(script, container, settings.silent_seconds)) as output:
             name, tags = dump.format.file_name, self._tags(content)
             # The dump holds locks in the database until restic has read it.
             saved = await snapshots.save_dump(self._restic.urgent(), name, output, tags)
         self._warnings += script.warnings
         self._doubts += script.doubts
         return saved
+
+    async def _output(
+        self, script: Script, container: Container, silent_seconds: float
+    ) -> AsyncGenerator[bytes, None]:
+        try:
+            async with (
+                self._naming_oom_kills(container),
+                aclosing(script.read(silent_seconds)) as output,
+            ):
+                async for chunk in output:
+                    yield chunk
+        except ClusterError as error:
+            raise _DumpFailed(str(error)) from error
 
     @asynccontextmanager
     async def _naming_oom_kills(self, container: Container) -> AsyncIterator[None]:
@@ -205,27 +266,43 @@ class VolumeBackup:
         except (Conflict, NotFound):  # it has exited, which has its own problem
             return 0
 
-    async def _save_files(
-        self, users: Sequence[VolumeUser], content: SnapshotContent
-    ) -> Summary:
-        directories = await asyncio.to_thread(data_directories, self._files)
-        in_use = [
+    def _in_use(self, users: Sequence[VolumeUser]) -> list[DataDirectory]:
+        return [
             found
             for user in users
             for mount, databases in user.volumes
             for found in databases
             if mount.name == self._volume.name and user.serves(found.format)
         ]
-        self._doubts += dump_choice.file_copy_warnings(in_use, users)
+
+    async def _save_files(
+        self, users: Sequence[VolumeUser], content: SnapshotContent
+    ) -> Summary:
+        if self._has_snapshots:
+            self._report("saving the files of a snapshot")
+            async with files_to_read(self._engine, self._volume.name) as files:
+                return await snapshots.save_files(self._restic, files, self._tags(content))
+        directories = await asyncio.to_thread(data_directories, self._files)
+        began = time.time_ns()
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
                 await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
-            return await self._save_live_files(users, self._tags(content))
+            saved = await self._save_live_files(users, partial(self._tags, content))
+        if not any(user.source and user.source.settings.is_off for user in users):
+            await self._doubt_written((d for d in directories if d.format in stopped), began)
+        return saved
+
+    async def _doubt_written(self, stopped: Iterable[DataDirectory], since_ns: int) -> None:
+        """Notice a server that no process shows, as in a sandboxed runtime or on the host."""
+        for found in stopped:
+            if await asyncio.to_thread(was_written, self._files, found, since_ns):
+                warning = dump_choice.live_copy_warning(found.format)
+                self._doubts.append(f"{warning}: they changed during the backup")
 
     async def _save_live_files(
         self,
         users: Sequence[VolumeUser],
-        tags: Mapping[str, str],
+        tags: Callable[[], Mapping[str, str]],
         excluded: Sequence[str] = (),
         at: datetime | None = None,
     ) -> Summary:
@@ -240,7 +317,7 @@ class VolumeBackup:
                 self._doubts += copies.warnings
             self._report("saving files")
             return await snapshots.save_files(
-                self._restic, self._files, tags, copies, excluded, at
+                self._restic, self._files, tags(), copies, excluded, at
             )
 
     async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
@@ -260,37 +337,36 @@ class VolumeBackup:
         ]
 
     async def _users(self) -> list[VolumeUser]:
+        return [await self._user(container) for container in self._writers()]
+
+    async def _user(self, container: Container) -> VolumeUser:
         sources = {source.task_id: source for source in self._job.sources}
-        return [
-            VolumeUser(
-                id=container.id,
-                image=container.record.config.image,
-                env=launch_of(container).env,
-                source=sources.get(container.record.owner),
-                programs=await self._programs(container),
-                volumes=[
-                    (mount, await self._databases_in(container, mount))
-                    for mount in container.record.mounts
-                    if mount.type == "volume" and mount.rw
-                ],
-                anonymous=frozenset(
-                    filter(
-                        self._engine.volumes.is_adoptable,
-                        (m.name for m in container.record.mounts),
-                    )
-                ),
-            )
-            for container in self._writers()
-        ]
+        served = await asyncio.to_thread(served_directories, await self._pids(container))
+        mounts = container.record.mounts
+        return VolumeUser(
+            id=container.id,
+            image=container.record.config.image,
+            env=launch_of(container).env,
+            source=sources.get(container.record.owner),
+            programs=await self._programs(container),
+            served=frozenset(directory.format for directory in served),
+            volumes=[
+                (mount, await self._databases_in(mount, served))
+                for mount in mounts
+                if mount.type == "volume" and mount.rw
+            ],
+            anonymous=frozenset(
+                filter(self._engine.volumes.is_adoptable, (mount.name for mount in mounts))
+            ),
+        )
 
     async def _databases_in(
-        self, container: Container, mount: MountPoint
+        self, mount: MountPoint, served: set[Served]
     ) -> list[DataDirectory]:
         volumes, name = self._engine.volumes, mount.name
         if name not in volumes or volumes.get(name).options:  # a file server may hang
             return []
         files = Path(volumes.get(name).mountpoint)
-        served = await asyncio.to_thread(served_directories, await self._pids(container))
         return await volumes.on_files(name, partial(databases_in, files, mount, served))
 
     async def _programs(self, container: Container) -> frozenset[str]:

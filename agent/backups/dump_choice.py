@@ -21,6 +21,7 @@ class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         source: None unless it is a task that may dump the volume.
         programs: the names of its processes.
+        served: the databases whose data directories it has open.
         volumes: its writable volumes, with the databases in each.
         anonymous: the names of the anonymous ones.
     """
@@ -30,21 +31,31 @@ class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
     env: Mapping[str, str]
     source: DumpSource | None
     programs: frozenset[str]
+    served: frozenset[DumpFormat] = frozenset()
     volumes: Sequence[tuple[MountPoint, Sequence[DataDirectory]]]
     anonymous: frozenset[str] = frozenset()
 
     def serves(self, kind: DumpFormat) -> bool:
+        return kind in self.served or self.has_usual_server(kind)
+
+    def has_usual_server(self, kind: DumpFormat) -> bool:
         return not self.programs.isdisjoint(DATABASES[kind].servers)
 
 
 class Dump(msgspec.Struct, frozen=True):
-    """A volume's dump. The data is at `path` in the volume, `directory` in the container."""
+    """A volume's dump. The data is at `path` in the volume, `directory` in the container.
+
+    Attributes:
+        is_optional: the server's process has an unusual name. Releases up to 0.5 save its
+            files, so if this dump fails, the files are a doubted backup and not a failed one.
+    """
 
     container: str
     source: DumpSource
     format: DumpFormat
     directory: str
     path: str = ""
+    is_optional: bool = False
 
 
 def choose_dump(
@@ -61,9 +72,13 @@ def choose_dump(
         for dump in _dumps(volume, user, user.source)
         if not has_snapshots or user.source.settings.format or _has_data_elsewhere(user, dump)
     ]
-    return min(
-        dumps, key=lambda d: (d.source.settings.format is None, d.container), default=None
-    )
+    by_id = {user.id: user for user in users}
+
+    def rank(dump: Dump) -> tuple[bool, bool, str]:
+        is_idle = dump.is_optional and not by_id[dump.container].serves(dump.format)
+        return is_idle, dump.source.settings.format is None, dump.container
+
+    return min(dumps, key=rank, default=None)
 
 
 def _has_data_elsewhere(user: VolumeUser, dump: Dump) -> bool:
@@ -83,12 +98,16 @@ def _dumps(volume: str, user: VolumeUser, source: DumpSource) -> Iterator[Dump]:
             continue
         for found in directories:
             is_known = DATABASES[found.format].is_its_image(user.image, user.env)
-            is_wanted = is_known if settings.format is None else settings.format is found.format
+            is_default = is_known and user.serves(found.format)
+            is_wanted = (
+                is_default if settings.format is None else settings.format is found.format
+            )
             path = _path_in_container(mount, found)
             if found.format is DumpFormat.REDIS and path != (settings.path or _REDIS_DIRECTORY):
                 continue  # any empty volume looks like that of Redis
-            if is_wanted and found.is_alone and path and user.serves(found.format):
-                yield Dump(user.id, source, found.format, path, found.path)
+            if is_wanted and found.is_alone and path:
+                is_optional = not user.has_usual_server(found.format)
+                yield Dump(user.id, source, found.format, path, found.path, is_optional)
 
 
 def _path_in_container(mount: MountPoint, found: DataDirectory) -> str:
@@ -124,6 +143,29 @@ def _has_own_files(found: DataDirectory) -> bool:
     return found.format is not DumpFormat.REDIS
 
 
+def unmet_labels(users: Sequence[VolumeUser]) -> Iterator[str]:
+    """Yield a warning for each label that asks for a dump which none of the volumes gets."""
+    for user in users:
+        if (source := user.source) is None or (kind := source.settings.format) is None:
+            continue
+        if kind in DATABASES and not _has_dump(user, source):
+            yield (
+                f"service {source.service} has the label {DUMP_COMMAND}={kind}, but only files"
+                f" were saved: Shoal found no volume in which {DATABASES[kind].name} is the"
+                f" only database. Check that label and {DUMP_PATH}"
+            )
+
+
+def _has_dump(user: VolumeUser, source: DumpSource) -> bool:
+    return any(next(_dumps(mount.name, user, source), None) for mount, _ in user.volumes)
+
+
+def live_copy_warning(kind: DumpFormat) -> str:
+    return (
+        f"the files of a running {DATABASES[kind].name} were copied, and may not be consistent"
+    )
+
+
 def file_copy_warnings(
     directories: Sequence[DataDirectory], users: Sequence[VolumeUser]
 ) -> Iterator[str]:
@@ -139,17 +181,14 @@ def file_copy_warnings(
             advice = f"give its service the label {DUMP_COMMAND}"
         else:
             advice = "it is dumped only if the volume has no other database"
-        yield (
-            f"the files of a running {DATABASES[found.format].name} were copied, and may not be"
-            f" consistent: {advice}"
-        )
+        yield f"{live_copy_warning(found.format)}: {advice}"
 
 
 def _dumps_redis_elsewhere(user: VolumeUser, found: DataDirectory) -> bool:
     """Whether files of Redis are only copies, since another volume has its dump."""
     if found.format is not DumpFormat.REDIS or (source := user.source) is None:
         return False
-    return any(next(_dumps(mount.name, user, source), None) for mount, _ in user.volumes)
+    return _has_dump(user, source)
 
 
 def stopped_databases(

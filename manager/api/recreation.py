@@ -123,7 +123,10 @@ class RecreationHandlers:
                 for v in planned.volumes
             )
             return Group((*group.changes, *noted), group.reason), LostDataRestore(
-                restore=begun, restored=restored, left_out=planned.omissions
+                restore=begun,
+                restored=restored,
+                left_out=planned.omissions,
+                cautions=planned.cautions,
             )
 
         return call.json(await self._operations.writer.write(decide))

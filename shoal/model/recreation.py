@@ -111,6 +111,7 @@ class LostDataRestore(FullJSON, frozen=True, kw_only=True):
     restore: RestoreStatus | None = None
     restored: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
+    cautions: tuple[str, ...] = ()
 
 
 class StartRequest(FullJSON, frozen=True, kw_only=True):

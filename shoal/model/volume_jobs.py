@@ -32,12 +32,17 @@ class DumpSource(FullJSON, frozen=True, kw_only=True):
 
 
 class BackupJob(FullJSON, frozen=True, kw_only=True):
-    """Back up a volume. Only tasks in `sources` run a dump command."""
+    """Back up a volume. Only tasks in `sources` run a dump command.
+
+    `falls_back`: save the files if the dump fails. Managers that would not read
+    `BackedUp.dump_error` do not set it.
+    """
 
     volume: str
     access: RepositoryAccess
     tags: Mapping[str, str] = field(default_factory=dict)
     sources: tuple[DumpSource, ...] = ()
+    falls_back: bool = False
 
 
 class DumpLoader(FullJSON, frozen=True, kw_only=True):
@@ -91,6 +96,7 @@ class BackedUp(FullJSON, frozen=True, kw_only=True):
     """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked.
 
     `doubts` are those of the `warnings` that say that it may be inconsistent, or lacks data.
+    With a `dump_error` the backup has failed, and the snapshot has the files instead.
     """
 
     snapshot: str
@@ -99,6 +105,7 @@ class BackedUp(FullJSON, frozen=True, kw_only=True):
     added: int
     warnings: tuple[str, ...] = ()
     doubts: tuple[str, ...] = ()
+    dump_error: str = ""
 
 
 class Staged(FullJSON, frozen=True, kw_only=True):

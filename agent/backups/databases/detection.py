@@ -12,7 +12,7 @@ import msgspec
 
 from agent.backups.databases import mongodb, mysql, postgres, redis
 from agent.backups.databases.database import Database
-from agent.backups.databases.own_files import REDIS_FILES, OwnFiles
+from agent.backups.databases.own_files import OWN_FILES, REDIS_FILES, OwnFiles
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 DATABASES: Mapping[DumpFormat, Database] = {
@@ -79,6 +79,23 @@ def own_entries(volume: Path, path: str, own: OwnFiles) -> tuple[set[str], set[s
         names = set(os.listdir(directory))
         owned = {n for n in names if matches(n, own.names) or _holds(directory, n, own)}
     return owned, names - owned
+
+
+def was_written(volume: Path, database: DataDirectory, since_ns: int) -> bool:
+    """Whether any of a database's own files has changed since a time."""
+    try:
+        owned, _ = own_entries(volume, database.path, OWN_FILES[database.format])
+        with below(volume, database.path) as top:
+            for parent, directories, files, directory in os.fwalk(dir_fd=top):
+                if parent == ".":
+                    directories[:] = owned.intersection(directories)
+                    files[:] = owned.intersection(files)
+                stats = (os.lstat(name, dir_fd=directory) for name in (*directories, *files))
+                if any(found.st_ctime_ns >= since_ns for found in stats):
+                    return True
+    except (FileNotFoundError, NotADirectoryError):
+        return True
+    return False
 
 
 def matches(name: str, patterns: str) -> bool:

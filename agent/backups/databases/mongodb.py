@@ -25,8 +25,10 @@ tool() {
 connect() {
     reason="it has not started"
     is_started=false
+    owner=/proc/$(cat "${SHOAL_DATA:-/data/db}/mongod.lock" 2>/dev/null) || true
     for process in /proc/[0-9]*; do
-        [ "$(cat "$process/comm" 2>/dev/null)" = mongod ] || continue
+        [ "$process" = "$owner" ] || [ "$(cat "$process/comm" 2>/dev/null)" = mongod ] ||
+            continue
         case $(tr '\0' ' ' 2>/dev/null <"$process/cmdline") in
         '' | *docker-entrypoint-temp*) ;;
         *) is_started=true ;;

@@ -79,12 +79,18 @@ def _the_only(app: str, found: Mapping[str, AppBackups], apps: Sequence[str]) ->
     return next(iter(found.values()))
 
 
-async def choose(
-    repositories: Repositories, app: str, backups: AppBackups, request: DefinitionRestoreRequest
+async def volume_snapshots(
+    repositories: Repositories, app: str, backups: AppBackups
+) -> list[Saved]:
+    """Return all snapshots that the definitions' cluster has taken of their volumes."""
+    everything = await read_saved(repositories, app, volume_names(backups.definitions))
+    return [entry for entry in everything if entry.cluster.startswith(backups.cluster)]
+
+
+def choose(
+    saved: Sequence[Saved], app: str, backups: AppBackups, request: DefinitionRestoreRequest
 ) -> tuple[Snapshot, list[Saved]]:
     """Return a definition, and the newest snapshot of each volume that it may need."""
-    everything = await read_saved(repositories, app, volume_names(backups.definitions))
-    saved = [entry for entry in everything if entry.cluster.startswith(backups.cluster)]
     see = f"see `{app_command('backups', app)}`"
     if request.definition:
         confirmed = [entry for entry in saved if entry.snapshot in request.snapshots]

@@ -12,7 +12,7 @@ from manager.apps.intents.kinds import Restore
 from manager.apps.records.versions import followed_version
 from manager.apps.specs.shared_objects import payload_changes
 from manager.backup.definitions import intent as intents
-from manager.backup.definitions.choice import AppBackups, choose, find_backups
+from manager.backup.definitions.choice import AppBackups, choose, find_backups, volume_snapshots
 from manager.backup.definitions.definition import AppDefinition, decoded
 from manager.backup.definitions.volume_plan import needed_volumes, plan_volumes, restored_paths
 from manager.backup.images.nodes import NodeImages
@@ -20,6 +20,7 @@ from manager.backup.images.to_node import load_images
 from manager.backup.storage.image_repository import names_in, sources_of
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import restore_plan, restore_requests
+from manager.backup.volume_restore.cautions import about_doubts
 from manager.backup.volume_restore.restore_plan import Restoration
 from manager.backup.volumes.storages import Storages
 from manager.control.operations import Operations
@@ -133,7 +134,8 @@ class DefinitionRestore:
         earlier = self._ending_earlier()
         async with self._storages.open(request.source) as repositories:
             backups = await self._backups(repositories)
-            snapshot, saved = await choose(repositories, app, backups, request)
+            history = await volume_snapshots(repositories, app, backups)
+            snapshot, saved = choose(history, app, backups, request)
             definition = decoded(await backups.repository.read_definition(snapshot), app)
         await _missing_images(self._nodes, backups, snapshot)
         needed = needed_volumes(definition, request.skipped_volumes)
@@ -152,6 +154,7 @@ class DefinitionRestore:
             *([f"the restore that waits for a deploy {fate}"] if earlier.changes else []),
         ]
         after = [
+            *about_doubts(app, self._of_volumes, restoration.volumes, history, _flags(request)),
             *notes,
             *intents.replaced_settings(view, self._operations.sealer, definition),
             *await self._privileges(definition),
@@ -275,6 +278,13 @@ def volume_request(request: DefinitionRestoreRequest) -> RestoreRequest:
         skip_backup=request.skip_backup,
         source=request.source,
     )
+
+
+def _flags(request: DefinitionRestoreRequest) -> list[str]:
+    flags = ["--deploy"]
+    flags += ["--from-cluster", request.cluster] if request.cluster else []
+    flags += (word for volume in request.skipped_volumes for word in ("--skip-volume", volume))
+    return flags
 
 
 def _contents(cluster: str, snapshot: Snapshot, definition: AppDefinition) -> Iterator[str]:

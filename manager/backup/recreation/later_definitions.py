@@ -13,7 +13,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.records.versions import running_rollout
 from manager.backup.definitions import intent as intents
 from manager.backup.definitions.catalog import of_app
-from manager.backup.definitions.choice import AppBackups, choose
+from manager.backup.definitions.choice import AppBackups, choose, volume_snapshots
 from manager.backup.definitions.definition import AppDefinition, decoded, read_definition
 from manager.backup.definitions.restore import load_missing_images, store_secrets
 from manager.backup.images.nodes import NodeImages
@@ -95,9 +95,8 @@ class LaterDefinitions:
         )
         if not backups.definitions:
             return None
-        snapshot, saved = await choose(
-            repositories, app, backups, DefinitionRestoreRequest(at=record.at)
-        )
+        history = await volume_snapshots(repositories, app, backups)
+        snapshot, saved = choose(history, app, backups, DefinitionRestoreRequest(at=record.at))
         if snapshot.time > (record.at or snapshot.time):
             return None
         may_stay = bool(view.services_of_app(app)) and app not in progress_in(view).replacing

@@ -16,6 +16,7 @@ from manager.backup.recreation.node_copies import (
 )
 from manager.backup.recreation.old_nodes import former_name, is_old
 from manager.backup.recreation.progress import noting, progress_in
+from manager.backup.volume_restore.cautions import about_doubts
 from manager.backup.volume_restore.restore_plan import Restoration, plan_restore
 from manager.backup.volumes.catalog import Saved, up_to
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
@@ -131,7 +132,9 @@ def plan_lost_data(
         except (FailedPrecondition, NotFound) as error:
             left_out.append(str(error))
     copies, refusals = plan_copies(view, record, app, own, planned.volumes)
-    return Restoration((*planned.volumes, *copies), (*left_out, *refusals))
+    volumes = (*planned.volumes, *copies)
+    doubts = about_doubts(app, RestoreRequest(), volumes, own)
+    return Restoration(volumes, (*left_out, *refusals), tuple(doubts))
 
 
 def own_snapshots(view: View, saved: Sequence[Saved]) -> list[Saved]:

@@ -43,8 +43,10 @@ from shoal.model.errors import (
     InvalidArgument,
 )
 from shoal.model.ids import NodeID
+from shoal.model.volumes.snapshot_content import DOUBT
 
 VERIFICATION_PARTS = 7
+_NOTED_DOUBT = {DOUBT: "the data was reported as possibly inconsistent or incomplete"}
 
 
 class WrongPassphrase(FailedPrecondition):
@@ -166,10 +168,15 @@ class Repository:
             running.cancel()
 
     async def snapshots(self) -> list[Snapshot]:
-        """Return all snapshots, the oldest first."""
+        """Return all snapshots, the oldest first. A recorded doubt appears as a tag."""
         async with self._restic() as restic:
             found = await restic.snapshots()
         sizes = await self._files.snapshot_sizes()
+        doubted = await self._files.doubted_snapshots()
+        found = [
+            replace(s, tags={**_NOTED_DOUBT, **s.tags}) if s.id[:SHORT_ID] in doubted else s
+            for s in found
+        ]
         return [replace(s, size=sizes.get(s.id[:SHORT_ID])) for s in found]
 
     async def add_file(
@@ -199,12 +206,18 @@ class Repository:
         """Note the bytes that a snapshot holds; restic does so only since version 0.17."""
         await self._files.write_snapshot_size(snapshot_id, size)
 
+    async def record_doubt(self, snapshot_id: str) -> None:
+        """Note that a snapshot has a doubt: its tags were fixed before its data was read."""
+        await self._files.write_doubt(snapshot_id)
+
     async def forget(self, snapshots: Iterable[Snapshot]) -> None:
         """Delete snapshots, such as the `expired` ones. `prune` frees their space."""
         for snapshot in snapshots:
             await self._files.delete(SNAPSHOTS, snapshot.id)
             if snapshot.size is not None:
                 await self._files.delete_snapshot_size(snapshot.id, snapshot.size)
+            if DOUBT in snapshot.tags:
+                await self._files.delete_doubt(snapshot.id)
 
     async def prune(self) -> None:
         """Delete the data that no snapshot needs. No backup can run meanwhile."""

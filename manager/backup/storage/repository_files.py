@@ -26,6 +26,7 @@ NODE_USER = "shoal-node"
 """The user name in the key that nodes use."""
 SHORT_ID = 8
 _SIZE_NOTE = re.compile(r"/([0-9a-f]{8})-(\d{1,19})$")
+_DOUBT_NOTE = re.compile(r"/([0-9a-f]{8})$")
 _KEY_BYTES = 64 << 10
 
 
@@ -80,10 +81,7 @@ class RepositoryFiles:
         return {note[1]: int(note[2]) for note in notes if note}
 
     async def write_snapshot_size(self, snapshot_id: str, size: int) -> None:
-        async def nothing() -> AsyncIterator[bytes]:
-            yield b""
-
-        await self._storage.write(self._size_note(snapshot_id, size), nothing())
+        await self._storage.write(self._size_note(snapshot_id, size), _nothing())
 
     async def delete_snapshot_size(self, snapshot_id: str, size: int) -> None:
         await self._storage.delete(self._size_note(snapshot_id, size))
@@ -93,6 +91,22 @@ class RepositoryFiles:
         if not _SIZE_NOTE.fullmatch(name):
             raise InvalidArgument(f"{snapshot_id[:64]!r} is not a snapshot of {size} bytes")
         return f"{self.folder}/sizes{name}"
+
+    async def doubted_snapshots(self) -> set[str]:
+        """Return their short IDs. The notes have no text, which would not be encrypted."""
+        notes = map(_DOUBT_NOTE.search, await self._storage.sizes(f"{self.folder}/doubts/"))
+        return {note[1] for note in notes if note}
+
+    async def write_doubt(self, snapshot_id: str) -> None:
+        await self._storage.write(self._doubt_note(snapshot_id), _nothing())
+
+    async def delete_doubt(self, snapshot_id: str) -> None:
+        await self._storage.delete(self._doubt_note(snapshot_id))
+
+    def _doubt_note(self, snapshot_id: str) -> str:
+        if not _DOUBT_NOTE.fullmatch(name := f"/{snapshot_id[:SHORT_ID]}"):
+            raise InvalidArgument(f"{snapshot_id[:64]!r} is not the ID of a snapshot")
+        return f"{self.folder}/doubts{name}"
 
     async def node_keys(self) -> list[str]:
         """Return the names of the keys for nodes."""
@@ -109,3 +123,7 @@ class RepositoryFiles:
     def _path(self, kind: str, name: str) -> str:
         parts = (self.folder, kind, name[:2] if kind == DATA else "", name)
         return "/".join(filter(None, parts))
+
+
+async def _nothing() -> AsyncIterator[bytes]:
+    yield b""

@@ -14,10 +14,13 @@ from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
 from shoal.model.backup import MANUAL
 from shoal.model.requested_backups import KEPT_FOR
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT
 
 HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
-"""Snapshots that agree in these tags form one history, which is thinned by itself."""
+"""Snapshots that agree in these tags form one history, which is thinned by itself.
+
+Those with a doubt form another, so that they displace no good backup.
+"""
 REQUESTED = {"requested": "true"}
 """The tag of a backup that a command asked for, such as `shoal backup now`."""
 _DELIBERATE = {"trigger": MANUAL, "reason": BEFORE_RESTORE, **REQUESTED}
@@ -28,17 +31,17 @@ _CLOCK_SKEW = timedelta(hours=1)
 def expired(
     snapshots: Iterable[Snapshot], retention: Retention, now: datetime
 ) -> list[Snapshot]:
-    """Return the snapshots to delete; never the last one of a history.
+    """Return the snapshots to delete; never the last good one of a history.
 
     Snapshots without Shoal's tags, and those from the future, are kept and displace no others.
 
     The last snapshot may be all that is left of a lost volume.
     """
-    histories: dict[tuple[str, ...], list[Snapshot]] = defaultdict(list)
+    histories: dict[tuple[object, ...], list[Snapshot]] = defaultdict(list)
     for snapshot in sorted(snapshots, key=lambda snapshot: snapshot.time, reverse=True):
         key = tuple(snapshot.tags.get(tag, "") for tag in HISTORY_TAGS)
         if any(key) and snapshot.time <= now + _CLOCK_SKEW:
-            histories[key].append(snapshot)
+            histories[*key, DOUBT in snapshot.tags].append(snapshot)
     newest = max((history[0].time for history in histories.values()), default=now)
     found: list[Snapshot] = []
     for history in histories.values():
@@ -49,7 +52,16 @@ def expired(
             else {*_retained(history, retention), *_before_shrinking(history, retention)}
         )
         found += (snapshot for snapshot in history[1:] if snapshot.id not in kept)
+        if is_over and any(_supersedes(other[0], history[0]) for other in histories.values()):
+            found.append(history[0])
     return [snapshot for snapshot in found if not _is_still_wanted(snapshot, now)]
+
+
+def _supersedes(good: Snapshot, doubted: Snapshot) -> bool:
+    """Whether a doubted snapshot was followed by a good one of its volume, of either kind."""
+    tags = (tag for tag in HISTORY_TAGS if tag != "kind")
+    is_better = DOUBT in doubted.tags and DOUBT not in good.tags and good.time > doubted.time
+    return is_better and all(good.tags.get(tag) == doubted.tags.get(tag) for tag in tags)
 
 
 def _is_still_wanted(snapshot: Snapshot, now: datetime) -> bool:

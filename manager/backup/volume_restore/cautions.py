@@ -1,18 +1,19 @@
-"""Says which volumes of a restore may not fit together. Pure."""
+"""Says which volumes of a restore have a doubted backup, or may not fit together. Pure."""
 
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 
-from manager.backup.volumes.catalog import Saved, app_backups
+from manager.backup.volumes.catalog import Saved, app_backups, last_good
 from manager.backup.volumes.volume_users import services_using
 from manager.member_groups import group_of
 from manager.view import View
+from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of
 from shoal.model.formats.units import go_duration
-from shoal.model.formats.wording import first_names
+from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.volume_backups import DUMP, RestoredVolume
 
 _NAMED = 10
@@ -39,6 +40,44 @@ def cautions(
 ) -> tuple[str, ...]:
     """Return the sentences. `saved`, the app's snapshots, tell more than its services do."""
     return (*_about_older_files(volumes, saved), *_about_members(view, volumes, saved))
+
+
+def about_doubts(
+    app: str,
+    request: RestoreRequest,
+    volumes: Sequence[RestoredVolume],
+    saved: Sequence[Saved],
+    deploy_flags: Sequence[str] = (),
+) -> Iterator[str]:
+    """Name each doubted snapshot of a restore, and the last good one among `saved`."""
+    chosen = {volume.snapshot for volume in volumes}
+    for entry in (entry for entry in saved if entry.doubt and entry.snapshot in chosen):
+        other = "The volume has no earlier good backup"
+        if (good := last_good(entry, saved)) is not None:
+            other = (
+                f"Its last good backup is of {utc_text(good.taken_at)}. To restore that one,"
+                f" and lose the changes since: {_command(app, request, good.run, deploy_flags)}"
+            )
+        yield (
+            f"the backup of volume {entry.repository} of {utc_text(entry.taken_at)} may be"
+            f" damaged: {entry.doubt.rstrip('.')}. {other}"
+        )
+
+
+def _command(
+    app: str, request: RestoreRequest, backup: str, deploy_flags: Sequence[str]
+) -> str:
+    """Return the command of a request with another backup. Some flags work only once."""
+    source = request.from_app or app
+    flags = ["--into", app] if source != app else []
+    flags += (word for volume in request.volumes for word in ("--volume", volume))
+    once = [*deploy_flags]
+    once += ["--lost"] if request.lost else []
+    once += ["--node", request.node] if request.node else []
+    text = f"`{app_command('restore', source, (*flags, *once, '--backup', backup))}`"
+    if request.source is not None:
+        text += ", with the same --from"
+    return f"{text} (after this restore, without {' '.join(once)})" if once else text
 
 
 def _about_older_files(

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from manager.backup.volume_restore.cautions import cautions
+from manager.backup.volume_restore.cautions import about_doubts, cautions
 from manager.backup.volume_restore.start_obstacles import missing_images
 from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
@@ -93,7 +93,8 @@ def plan_restore(
             field="Node",
         )
     volumes = tuple(placed(view, pairs, request.node))
-    return Restoration(volumes, tuple(omissions), cautions(view, volumes, saved))
+    doubts = about_doubts(app, request, volumes, saved)
+    return Restoration(volumes, tuple(omissions), (*doubts, *cautions(view, volumes, saved)))
 
 
 def _snapshots(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> list[Saved]:

@@ -15,26 +15,29 @@ from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.catalog import (
     MEMBER_IMAGE,
     MEMBER_OF,
+    last_good_runs,
     newest_backup,
     run_id,
     snapshot_tags,
 )
-from manager.backup.volumes.coverage import AppVolume, all_volumes
+from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
-from manager.backup.volumes.restore_test_state import failed_test
-from manager.backup.volumes.rollout_backups import AwaitedBackup
+from manager.backup.volumes.restore_test_state import doubt_of, failed_test
+from manager.backup.volumes.rollout_backups import AwaitedBackup, is_for_rollout
 from manager.backup.volumes.status import (
     Schedule,
     followed_backup,
     is_requested,
     last_backup,
+    may_fall_back,
     next_backup_at,
     record_of,
     schedule_of,
 )
+from manager.backup.volumes.storages import read_saved
 from manager.store.keyed_changes import delete, edit, put
 from manager.view import View, primary_of
 from shoal.model.backup import MANUAL, SCHEDULED
@@ -54,6 +57,8 @@ from shoal.model.volume_backups import (
     VolumeOrigin,
     VolumeSchedule,
 )
+from shoal.model.volume_jobs import BackedUp
+from shoal.model.volumes.snapshot_content import BEFORE_UPDATE
 
 _log = structlog.get_logger(__name__)
 
@@ -156,7 +161,7 @@ class BackupJob:
         if not doubts:
             return delete(view, BackupDoubt, key)
         reason = "; ".join(doubts)[:MAX_MESSAGE]
-        return edit(view, BackupDoubt, key, at, backup_at=at, reason=reason)
+        return edit(view, BackupDoubt, key, self._now(), backup_at=at, reason=reason)
 
     async def _mark_storage(self) -> None:
         async with self._marking:
@@ -201,8 +206,13 @@ class BackupJob:
         )
         tags |= REQUESTED if run.is_requested else {}
         await self._start.wait(volume.key)
-        done = await tools.node_jobs.back_up(volume.node_id, volume.volume, repository, tags)
+        falls_back = may_fall_back(tools.memory, self._schedule, volume, began_at)
+        done = await tools.node_jobs.back_up(
+            volume.node_id, volume.volume, repository, tags, falls_back=falls_back
+        )
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
+        if done.dump_error:
+            _log.warning("volume backup failed", volume=volume.key, reason=done.dump_error)
         last = FinishedBackup(
             at=began_at,
             storage=self._schedule.storage,
@@ -216,13 +226,13 @@ class BackupJob:
             begun,
             lambda: [
                 *self._doubting(began_at, done.doubts),
-                *self._leading(run, last),
+                *self._leading(run, done),
                 *(saving() if run.is_requested else ()),  # retention keeps no other
             ],
             last=last,
             origin=origin,
-            error="",
-            failures=0,
+            error=done.dump_error[:MAX_MESSAGE],
+            failures=begun.failures + 1 if done.dump_error else 0,
             is_paused=False,
             is_restored=False,
             warning="; ".join(done.warnings)[:MAX_MESSAGE],
@@ -232,6 +242,8 @@ class BackupJob:
     def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:
         """Return the backup that the snapshot belongs to. Files join that of their database."""
         reason = MANUAL if begun.order is not None else SCHEDULED
+        if is_for_rollout(self._tools.memory, begun):
+            reason = BEFORE_UPDATE
         own = DatabaseBackup(
             id=DatabaseBackup.id_for(self._volume.app),
             run=run_id(self._start.due, reason),
@@ -243,11 +255,11 @@ class BackupJob:
             return own
         return followed
 
-    def _leading(self, run: DatabaseBackup, last: FinishedBackup) -> list[Change]:
+    def _leading(self, run: DatabaseBackup, done: BackedUp) -> list[Change]:
         """Return the change that makes the app's files due after the backup of a database."""
         view, volume, now = self._tools.memory, self._volume, self._now()
         is_snapshot = primary_of(view, volume.volume) is not None and is_database(view, volume)
-        if last.method != DUMP and not is_snapshot:
+        if done.content.kind != DUMP and not done.dump_error and not is_snapshot:
             return []
         later = followers(view, self._schedule, volume, now, is_requested=run.is_requested)
         if not (ids := tuple(later)):
@@ -297,10 +309,24 @@ class BackupJob:
             return
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
+        if old and (kept := await self._last_good_runs()):
+            old = [snapshot for snapshot in old if snapshot.tags.get("run") not in kept]
         await repository.forget(with_other_files(old, snapshots, now))
         if is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now:
             await repository.prune()
             await self._store(pruned_at=now)
+
+    async def _last_good_runs(self) -> set[str]:
+        """Return the last good backups of the app's other volumes, which stay whole."""
+        view, app = self._tools.memory, self._volume.app
+        others = (
+            volume for volume in volumes_of_app(view, app) if volume.key != self._volume.key
+        )
+        doubted = {v.name for v in others if doubt_of(view, v, last_backup(view, v))}
+        if not doubted:
+            return set()
+        async with self._tools.storages.open(None) as repositories:
+            return last_good_runs(await read_saved(repositories, app, doubted))
 
     def _has_failed_test(self) -> bool:
         """Whether any copy has. A mere doubt may last for good, and fill the storage."""

@@ -4,7 +4,7 @@ The tags have all that a restore needs to know, so that it works without the clu
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
@@ -13,7 +13,7 @@ from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
 from shoal.model.volume_backups import DUMP
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT
 
 MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
 """The tags of a member's volume, which a restore before the first deploy cannot recognize."""
@@ -37,6 +37,7 @@ class Saved(Struct, frozen=True, kw_only=True):
     is_anonymous: bool
     member_of: str = ""
     member_image: str = ""
+    doubt: str = ""
 
     @property
     def is_replaced_data(self) -> bool:
@@ -82,6 +83,7 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
                 is_anonymous=tags.get("volume", repository) != repository,
                 member_of=tags.get(MEMBER_OF, ""),
                 member_image=tags.get(MEMBER_IMAGE, ""),
+                doubt=tags.get(DOUBT, ""),
             )
 
 
@@ -89,6 +91,19 @@ def newest_backup(volume: AppVolume, snapshots: Iterable[Snapshot]) -> Saved | N
     saved = saved_of_app(volume.app, volume.name, snapshots)
     own = (s for s in saved if s.copy == volume.copy and not s.is_replaced_data)
     return max(own, key=lambda s: s.taken_at, default=None)
+
+
+def last_good(doubted: Saved, saved: Iterable[Saved]) -> Saved | None:
+    """Return the newest earlier snapshot of the same copy that has no doubt."""
+    own = (s for s in saved if (s.repository, s.copy) == (doubted.repository, doubted.copy))
+    earlier = (s for s in own if s.taken_at < doubted.taken_at and not s.is_replaced_data)
+    return max((s for s in earlier if not s.doubt), key=lambda s: s.taken_at, default=None)
+
+
+def last_good_runs(saved: Sequence[Saved]) -> set[str]:
+    """Return the ID of the last good backup of each copy whose newest one has a doubt."""
+    newest = newest_of_each(entry for entry in saved if not entry.is_replaced_data)
+    return {good.run for entry in newest if entry.doubt and (good := last_good(entry, saved))}
 
 
 def up_to(snapshots: Iterable[Saved], at: datetime | None) -> list[Saved]:
@@ -134,6 +149,7 @@ def app_backups(saved: Iterable[Saved]) -> list[AppBackup]:
                     snapshot=entry.snapshot,
                     method=entry.method,
                     size=entry.size,
+                    doubt=entry.doubt,
                 )
                 for entry in newest_of_each(entries)
             ),

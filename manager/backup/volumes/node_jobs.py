@@ -95,6 +95,7 @@ class NodeJobs:
         tags: Mapping[str, str],
         *,
         as_files: bool = False,
+        falls_back: bool = False,
     ) -> BackedUp:
         """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
 
@@ -105,10 +106,14 @@ class NodeJobs:
             repository.grant(self._agents, node, write=True) as access,
             AsyncExitStack() as request,
         ):
-            job = BackupJob(volume=volume, access=access, tags=tags, sources=sources)
+            job = BackupJob(
+                volume=volume, access=access, tags=tags, sources=sources, falls_back=falls_back
+            )
             result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
         if (done := result.backed_up) is None:
             raise Unavailable(f"node {self._name(node)} reported no snapshot")
+        if done.doubts:
+            await repository.record_doubt(done.snapshot)
         await repository.record_size(done.snapshot, done.size)
         return done
 

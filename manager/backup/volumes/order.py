@@ -31,7 +31,8 @@ def is_database(view: View, volume: AppVolume) -> bool:
     if record is not None and record.last is not None:
         if record.last.method == DUMP:
             return True
-        if primary_of(view, volume.volume) is None:  # a replicated database needs no dump
+        # A replicated database needs no dump, and files may stand for one that has failed.
+        if primary_of(view, volume.volume) is None and not record.error:
             return False
     path = volume.mount.partition(":")[2]
     for service in filter(None, map(view.service_named, volume.services)):

@@ -61,10 +61,16 @@ def next_test_at(
     return due_at(TEST, record.ended_at, now, failures=bool(may_differ))
 
 
+def doubt_of(view: View, volume: AppVolume, last: FinishedBackup | None) -> BackupDoubt | None:
+    """Return the doubt about the volume's last backup."""
+    doubt = view.keyed(BackupDoubt, volume.key)
+    return doubt if doubt and last and doubt.backup_at == last.at else None
+
+
 def distrust(view: View, volume: AppVolume, last: FinishedBackup) -> str:
     """Return why the volume's last backup may not restore its data; empty without a sign."""
-    doubt = view.keyed(BackupDoubt, volume.key)
-    reason = doubt.reason if doubt is not None and doubt.backup_at == last.at else ""
+    doubt = doubt_of(view, volume, last)
+    reason = doubt.reason if doubt is not None else ""
     return "; ".join(filter(None, (reason, failed_test(view, volume, last))))
 
 

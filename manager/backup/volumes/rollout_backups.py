@@ -66,6 +66,12 @@ def _order(work: DataWork) -> BackupOrder:
     return BackupOrder(at=work.requested_at or work.created_at)
 
 
+def is_for_rollout(view: View, record: VolumeBackupRecord) -> bool:
+    """Whether a rollout has requested the volume's backup."""
+    work = view.keyed(DataWork, record.app)
+    return work is not None and record.order == _order(work)
+
+
 def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
     """Return the changes that request the missing snapshots, or end the wait for them."""
     if (work := _awaiting(view, app)) is None:
@@ -88,9 +94,7 @@ def unawaited(view: View) -> Iterator[VolumeBackupRecord]:
     A dump that went on would block the migration, or fail when its database is replaced.
     """
     for record in view.all_keyed(VolumeBackupRecord):
-        work = view.keyed(DataWork, record.app)
-        is_own = work is not None and record.order == _order(work)
-        if is_own and _awaiting(view, record.app) is None:
+        if is_for_rollout(view, record) and _awaiting(view, record.app) is None:
             yield record
 
 
@@ -133,6 +137,8 @@ class AwaitedBackup:
         return work if work is not None and work.rollout == self._rollout else None
 
     def saving(self, done: BackedUp, run: str, at: datetime, storage: str) -> list[Change]:
+        if done.dump_error:
+            return self.failing(done.dump_error)
         if (work := self._work()) is None:
             return []
         volume, earlier = self._volume, _snapshot(work, self._volume)

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.backup.due import VOLUME, due_at
+from manager.backup.due import VOLUME, due_at, next_time
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import (
@@ -14,7 +14,12 @@ from manager.backup.volumes.coverage import (
     uncovered_data,
     volumes_of_app,
 )
-from manager.backup.volumes.restore_test_state import distrust, failed_test, restore_test_status
+from manager.backup.volumes.restore_test_state import (
+    distrust,
+    doubt_of,
+    failed_test,
+    restore_test_status,
+)
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
 from shoal.model.api.volume_backups import (
@@ -162,6 +167,15 @@ def next_backup_at(
     )
 
 
+def may_fall_back(view: View, schedule: Schedule, volume: AppVolume, now: datetime) -> bool:
+    """Whether a failed dump is followed by a copy of the files. A retry repeats no copy."""
+    record = record_of(view, volume.key, now)
+    doubt = doubt_of(view, volume, last_backup(view, volume))
+    if doubt is None or not record.error or is_requested(schedule, record):
+        return True
+    return not doubt.updated_at <= now < next_time(schedule.cluster.spec.cron, doubt.updated_at)
+
+
 def unverified_for(since: datetime | None, now: datetime) -> str:
     """Return the error of a repository whose checks have long ended without a result, or ""."""
     is_late = since is not None and now - since > _UNVERIFIED
@@ -198,6 +212,8 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
     state, message = _judge(record, last, due, _turn(view, record, due, now), now)
     if state is BackupState.OK and last and (reason := distrust(view, volume, last)):
         state, message = BackupState.DAMAGED, reason
+    if state is BackupState.FAILED and (doubt := doubt_of(view, volume, last)):
+        message = f"{message.rstrip('.')}. In its last backup, {doubt.reason}"
     return replace(status, state=state, message=message, is_busy=is_busy, next_at=due)
 
 

@@ -13,6 +13,7 @@ from manager.backup.volumes.coverage import (
     volumes_of_app,
     written_host_paths,
 )
+from manager.backup.volumes.restore_test_state import doubt_of
 from manager.backup.volumes.status import (
     last_backup,
     schedule_of,
@@ -245,6 +246,13 @@ def _offer(
         f"The last backup of {subject} was taken {ago(oldest, now)}. If the node is lost for"
         f" good, `{command}` restores it on another node"
     )
+    doubts = "".join(
+        f". In the backup of {volume.name}, {doubt.reason}. `{command} --dry-run` names its"
+        " last good backup, if it has one"
+        for volume in lost
+        if (doubt := doubt_of(view, volume, last_backup(view, volume)))
+    )
+    sentence += doubts
     if restore is not None and restore.error and restore.updated_at > oldest:
         sentence += f". The last restore has failed: {restore.error}"
     action = Action(
@@ -252,6 +260,6 @@ def _offer(
         command=command,
         request=Request(path=APP_RESTORE.path(app=quote(app, safe="")), body={"Lost": True}),
         confirm=f"{app} starts on another node with the backup of {subject} from"
-        f" {utc_text(oldest)}. Later changes are lost, even if the old node returns.",
+        f" {utc_text(oldest)}. Later changes are lost, even if the old node returns{doubts}.",
     )
     return sentence, action

@@ -1,6 +1,7 @@
 """`shoal app backup` and `shoal app backups`."""
 
 import argparse
+from collections.abc import Sequence
 
 from shoal.cli.apps.app_selection import (
     add_app_argument,
@@ -142,6 +143,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     if backups:
         print_table(("ID", "TAKEN", "REASON", "SIZE", "VOLUMES"), map(_row, backups))
+        _print_doubts(backups)
     status = await client.get(APP_BACKUP_STATUS.path(app=app), VolumeBackupStatus)
     own = status.definitions if arguments.source is None else ()
     if not backups:
@@ -157,7 +159,22 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _print_doubts(backups: Sequence[AppBackup]) -> None:
+    """Print the reason for the newest doubted backup of each volume."""
+    newest = {
+        volume.volume: f"Backup {backup.id} of {volume.volume} may be damaged: {volume.doubt}"
+        for backup in reversed(backups)
+        for volume in backup.volumes
+        if volume.doubt
+    }
+    for line in newest.values():
+        print(printable(line))
+
+
 def _row(backup: AppBackup) -> tuple[str, ...]:
-    names = (f"{volume.volume} ({volume.method})" for volume in backup.volumes)
+    names = (
+        f"{volume.volume} ({volume.method}{', may be damaged' if volume.doubt else ''})"
+        for volume in backup.volumes
+    )
     size = format_size(sum(volume.size for volume in backup.volumes))
     return backup.id, utc_text(backup.taken_at), backup.reason, size, ", ".join(names)

@@ -152,6 +152,7 @@ class RecreatedApps:
                     lambda: self._client.call("POST", path, LostDataRestore, body=request)
                 )
                 self._errors[app] += begun.left_out
+                self._remarks += (f"Warning: {caution}." for caution in begun.cautions)
                 if begun.restore is not None:
                     await self._follow(begun.restore)
             for text in begun.restored:

@@ -169,20 +169,24 @@ class BackupSource(FullJSON, frozen=True, kw_only=True):
 
 
 class SavedVolume(FullJSON, frozen=True, kw_only=True):
-    """One volume in a backup; `snapshot` is restic's ID, and `node` where it was read."""
+    """One volume in a backup; `snapshot` is restic's ID, and `node` where it was read.
+
+    `doubt` says why it may be inconsistent, or lacks data.
+    """
 
     volume: str
     node: str
     snapshot: str
     method: str
     size: int = 0
+    doubt: str = ""
 
 
 class AppBackup(FullJSON, frozen=True, kw_only=True):
     """The volumes of an app that were backed up together.
 
-    `reason` is `scheduled`, `manual` or `before restore`. The last holds the data that a
-    restore has replaced, and is restored only by its `id`.
+    `reason` is `scheduled`, `manual`, `before update` or `before restore`. The last holds the
+    data that a restore has replaced, and is restored only by its `id`.
     """
 
     id: str

@@ -18,6 +18,10 @@ FILES_DIRECTORY = "_data"
 """The directory in a snapshot of files that has the volume's content, owner and mode."""
 BEFORE_RESTORE = "before restore"
 """The tag `reason` of the snapshot that a restore takes while the services are stopped."""
+BEFORE_UPDATE = "before update"
+"""The tag `trigger` of the snapshots that a rollout waits for."""
+DOUBT = "doubt"
+"""The tag that says why a snapshot may be inconsistent, or lacks data."""
 PART, OTHER_FILES = "part", "other-files"
 """A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`.
 

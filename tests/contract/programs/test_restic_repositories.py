@@ -130,11 +130,15 @@ async def test_s3_backup_is_listed_pruned_and_restored_by_plain_restic(
             assert second.tags == TAGS
             await repository.record_size(first.id[:8], len(CONTENT))
             assert [s.size for s in await repository.snapshots()] == [len(CONTENT), None]
-            await repository.forget([replace(first, size=len(CONTENT))])
+            await repository.record_doubt(first.id[:8])
+            first, second = await repository.snapshots()
+            assert ("doubt" in first.tags, "doubt" in second.tags) == (True, False)
+            await repository.forget([first])
             await repository.prune()
         stored = tmp_path / "s3/bucket" / PREFIX / "volumes/data"
         assert [path.name for path in files_in(stored / "snapshots")] == [second.id]
         assert not files_in(stored / "sizes")
+        assert not files_in(stored / "doubts")
         url = f"s3:{destination.endpoint}/bucket/{PREFIX}/volumes/data"
         assert await asyncio.to_thread(plain_restic, url, "dump", "latest", "/stdin") == large
 

@@ -11,6 +11,7 @@ from agent.backups.dump_choice import (
     choose_dump,
     file_copy_warnings,
     stopped_databases,
+    unmet_labels,
 )
 from agent.engine.records import MountPoint
 from shoal.model.errors import FailedPrecondition
@@ -163,3 +164,22 @@ def test_own_dump_command_without_a_clear_volume_is_refused(labels) -> None:
 def test_volume_with_snapshots_is_dumped_only_by_choice_or_need(container, is_dumped) -> None:
     assert choose_dump("/v", [container]) is not None
     assert (choose_dump("/v", [container], has_snapshots=True) is not None) is is_dumped
+
+
+def test_server_with_another_name_is_dumped_for_its_directory_or_its_label() -> None:
+    served = frozenset({DumpFormat.POSTGRES})
+    wrapped = replace(user("supabase/postgres", programs=[".postgres-wrapp"]), served=served)
+    labelled = user("hidden", programs=["sandbox"], dump="postgres")
+    assert choose_dump("/v", [wrapped]).is_optional
+    assert choose_dump("/v", [labelled]).is_optional
+    assert not choose_dump("/v", [user()]).is_optional
+    assert choose_dump("/v", [labelled, wrapped]).container == wrapped.id
+    assert list(file_copy_warnings(POSTGRES, [replace(wrapped, image="unknown")]))
+
+
+def test_label_that_gives_no_volume_a_dump_gets_a_warning() -> None:
+    assert "shoal.backup.dump=mysql" in next(unmet_labels([user(dump="mysql")]))
+    assert list(unmet_labels([user(dump="postgres", path="/typo")]))
+    assert not list(
+        unmet_labels([user(volumes={"/v": POSTGRES, "/logs": []}, dump="postgres")])
+    )

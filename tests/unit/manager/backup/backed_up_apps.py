@@ -131,6 +131,7 @@ class Disks:
         self.running: list[str] = []
         self.seconds = JOB_SECONDS
         self._count = 0
+        self.dump_error = ""
         self.doubts: tuple[str, ...] = ()
         self.warnings: dict[str, tuple[str, ...]] = {}
         self.tested = Tested(checked="1 file")
@@ -176,10 +177,19 @@ class Disks:
         if volume in self.failing:
             raise FailedPrecondition("input/output error")
 
-    async def back_up(self, node, volume, repository, tags, *, as_files=False):
+    async def back_up(
+        self, node, volume, repository, tags, *, as_files=False, falls_back=False
+    ):
         time, data = self._manager.clock.now(), self.contents[node, volume]
         await self._work(volume)
         is_dump = volume.endswith("db") and not as_files
+        doubts, dump_error = self.doubts, self.dump_error if is_dump else ""
+        if dump_error:
+            if not falls_back:
+                raise FailedPrecondition(dump_error)
+            is_dump, doubts = False, ("the files were in use",)
+        if doubts:
+            tags = {**tags, "doubt": "; ".join(filter(None, (*doubts, dump_error)))}
         content = SnapshotContent(format=DumpFormat.POSTGRES if is_dump else None)
         self._count += 1
         identity = f"{time.timestamp():.0f}-{self._count:06}"
@@ -190,8 +200,9 @@ class Disks:
             content=content,
             size=len(data),
             added=1,
-            warnings=self.doubts,
-            doubts=self.doubts,
+            warnings=doubts,
+            doubts=doubts,
+            dump_error=dump_error,
         )
 
     def after_rollout(self, _app):

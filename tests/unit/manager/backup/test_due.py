@@ -61,17 +61,17 @@ class Jobs:
         self.memory.listen(self._count_definitions)
 
     def _failing(self, job: str, function):
-        async def attempt(*arguments):
+        async def attempt(*arguments, **options):
             if job in self.failing:
                 raise Unavailable(f"{job} has failed")
-            return await function(*arguments)
+            return await function(*arguments, **options)
 
         return attempt
 
     def _counted(self, job: str, function):
-        async def attempt(*arguments):
+        async def attempt(*arguments, **options):
             self.attempts[job] += 1
-            return await self._failing(job, function)(*arguments)
+            return await self._failing(job, function)(*arguments, **options)
 
         return attempt
 

@@ -159,6 +159,14 @@ def test_database_waits_on_a_host_with_the_old_name(state, labels):
     assert status(view).awaited_data == ("shop",)
 
 
+def test_doubted_backup_is_restored_and_the_last_good_one_is_named():
+    db = service("db", ROWS)
+    view = recreated(db, make_task("t1", db))
+    planned = plan(view, saved(run="good"), saved(seconds=9, doubt="it was in use"))
+    assert [volume.taken_at for volume in planned.volumes] == [at(9)]
+    assert planned.cautions[0].endswith("`shoal app restore --app shop --backup good`")
+
+
 def test_anonymous_volume_is_awaited():
     db = service()
     names = {"/db": "0123"}

@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.storage.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
@@ -99,3 +100,10 @@ def test_backups_by_hand_and_before_a_restore_are_kept_for_seven_days(tags: dict
     of_new_volume = snapshot(START + 6 * DAY, "second")
     assert expired([*made, of_new_volume], TWO_DAYS, START + 7 * DAY) == []
     assert expired(made, TWO_DAYS, START + 7 * DAY + HOUR) == made[:1]
+
+
+def test_doubted_snapshots_displace_no_good_one_and_expire_after_later_good_ones() -> None:
+    good, *later = (snapshot(START + day * DAY) for day in range(9))
+    doubted = [replace(found, tags={**found.tags, "doubt": "in use"}) for found in later]
+    assert thinned([good, *doubted], TWO_DAYS, START + 9 * DAY) == [good, *doubted[-2:]]
+    assert thinned([doubted[0], *later[1:]], TWO_DAYS, START + 9 * DAY) == later[-2:]

@@ -13,6 +13,7 @@ export interface SavedVolume {
   Snapshot: string;
   Method: string;
   Size: number;
+  Doubt: string;
 }
 
 export interface RestorePlan {

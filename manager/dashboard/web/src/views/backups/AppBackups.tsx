@@ -31,7 +31,15 @@ export default function AppBackups({ name }: { name: string }) {
         </span>
       ),
     },
-    { title: "Reason", cell: ({ Reason }) => <Badge>{Reason}</Badge> },
+    {
+      title: "Reason",
+      cell: (backup) => (
+        <>
+          <Badge>{backup.Reason}</Badge>{" "}
+          {backup.Volumes.some(({ Doubt }) => Doubt) && <Badge tone="warn">may be damaged</Badge>}
+        </>
+      ),
+    },
     {
       title: "Volumes",
       minor: true,

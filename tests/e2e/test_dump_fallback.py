@@ -1,0 +1,59 @@
+"""Real databases that Shoal cannot dump, or whose server has another name, are backed up."""
+
+import re
+
+import pytest
+
+from tests.e2e import database_engines as engines
+from tests.e2e.database_engines import DatabaseApp
+from tests.e2e.test_exact_copies import app, scheduled
+from tests.polling import eventually
+
+__all__ = ["app", "scheduled"]
+
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize(
+    ("engine", "programs"),
+    [(engines.POSTGRES, "pg_dumpall"), (engines.MARIADB, "mysqldump mariadb-dump")],
+    ids=["postgres", "mariadb"],
+)
+def test_files_after_failed_dump_and_last_good_dump_both_restore(
+    app: DatabaseApp, engine: engines.Engine, programs: str
+) -> None:
+    app.deploy(engine)
+    app.ask(engine.fill)
+    content = app.ask(engine.content)
+    app.back_up()
+    app.inside(f"for name in {programs}; do ln -sf /bin/false $(command -v $name); done")
+    app.keep_writing()
+    before = eventually(lambda: int(app.ask(engine.counters)[0]), bool)
+
+    said = app.back_up(status=1)
+    assert re.search("files .* failed .* dump of service db failed.* may be inconsistent", said)
+    assert "(files, may be damaged)" in app.shoal("app", "backups", app.name)
+    plan = " ".join(app.restore().split())
+
+    first, second = map(int, app.ask(engine.counters))
+    assert before <= first == second
+    assert app.ask(engine.content) == content
+    (command,) = re.findall("db failed.* last good backup is of .*?`shoal (.*?)`", plan)
+    app.shoal(*command.split(), "--yes", "--no-backup")
+    assert app.ask(engine.counters) == ["0", "0"]
+
+
+def test_postgres_under_another_name_is_dumped_or_else_doubted(app: DatabaseApp) -> None:
+    wrap = """cd /usr/lib/postgresql/15/bin; mv postgres .postgres-wrapped
+        printf '#!/bin/sh\\nexec %s/.postgres-wrapped "$$@"' $$PWD >postgres; chmod 755 postgres
+        exec docker-entrypoint.sh postgres"""
+    app.deploy(engine := engines.POSTGRES, entrypoint=["sh", "-c", wrap])
+    app.ask(engine.fill)
+    assert app.inside("cat /proc/1/comm") == ".postgres-wrapp"
+    assert " dump " in app.back_up()
+    app.ask(engine.write)
+    app.restore()
+    assert app.ask(engine.counters) == ["0", "0"]
+
+    app.inside("ln -sf /bin/false $(command -v pg_dumpall)")
+    assert re.search("files .* damaged .* dump of service db failed", app.back_up(status=1))
