@@ -49,7 +49,7 @@ from shoal.model.apps.records import (
 )
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.unhealthy_members import UnhealthyMember
-from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
@@ -183,6 +183,7 @@ KINDS = (
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageChecks, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(ScheduledUpdates, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RolledBackImages, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),

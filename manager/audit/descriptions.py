@@ -46,7 +46,7 @@ from shoal.model.apps.records import (
     VersionNote,
 )
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
-from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
@@ -121,7 +121,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
-    ScheduledUpdates,
+    *(ScheduledUpdates, RolledBackImages),
     *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers, FirstStarts),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""

@@ -3,7 +3,7 @@
 Each function returns `X-Registry-Auth`, or "" without a login.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -22,9 +22,16 @@ from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 
 
-def login_of(view: View, sealer: Sealer, service: Service) -> str:
-    """Return the login for a service's image: the one that a user sent, or its source's."""
-    return registry_auth_of(sealer, service) or source_login(view, sealer, service.spec)
+def login_of(view: View, sealer: Sealer, services: Sequence[Service]) -> str:
+    """Return the login to look up the tag that these services of one app share.
+
+    The git source's login comes first, as in a deploy; then one that a user has sent.
+    """
+    logins = (
+        *(source_login(view, sealer, service.spec) for service in services),
+        *(registry_auth_of(sealer, service) for service in services),
+    )
+    return next(filter(None, logins), "")
 
 
 def kept_login(view: View, sealer: Sealer, before: Service, spec: ServiceSpec) -> str:

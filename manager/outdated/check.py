@@ -51,10 +51,13 @@ def _images(
 ) -> Iterator[tuple[str, str, ImageCheck, Lookup | None]]:
     """Yield app, service, what is known without a registry, and what to ask it."""
     for app in apps:
-        for name, followed in followed_tags(view, sealer, app).items():
+        tags = followed_tags(view, sealer, app)
+        for name, followed in tags.items():
             if (service := view.service_named(name)) is None:
                 continue
             image, lookup = image_of(service.spec), None
             if followed.tag and followed.fixed not in (Fixed.BUILT, Fixed.NEVER_PULLED):
-                lookup = Lookup(image, login_of(view, sealer, service))
+                names = sorted(other for other in tags if tags[other].tag == followed.tag)
+                sharing = list(filter(None, map(view.service_named, names)))
+                lookup = Lookup(image, login_of(view, sealer, sharing))
             yield app, name, ImageCheck(image=image, note=str(followed.fixed or "")), lookup

@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
-from manager.apps.commands.image_update import update_intent
+from manager.apps.commands.image_update import FailedLookups, update_intent
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.records.versions import followed_version
 from manager.backup.volumes.rollout_backups import why_no_backup
 from manager.control.operations import Operations
 from manager.controller_runner import Context
 from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
-from manager.scheduled_updates.decider import decide, ended, must_wait
+from manager.scheduled_updates.decider import decide, ended, must_wait, narrowed
 from manager.sidecars import linked_specs
 from shoal.common.clock import Clock
 from shoal.model.api.apps import UpdateRequest
@@ -59,10 +59,14 @@ class ScheduledUpdater:
     async def _attempt(self, app: str, attempt: UpdateAttempt) -> None:
         view, error = self._view, ""
         skipped: Collection[str] = ()
+        others: tuple[str, ...] = ()
         try:
             skipped = await self._begin(app, attempt)
         except UnconfirmedRisks as risks:
             error = f"it has a risky change, which a schedule never accepts: {risks}"
+        except FailedLookups as failure:
+            error = str(failure)
+            others = tuple(name for name in attempt.services if name not in failure.held)
         except ClusterError as refusal:
             error = str(refusal)
         await self._operations.barrier.wait()
@@ -75,6 +79,10 @@ class ScheduledUpdater:
             return
         if error and must_wait(view, app):  # a user was faster, so the run stays due
             record = replace(record, attempt=None)
+        elif 0 < len(others) < len(attempt.services):
+            record = narrowed(
+                view, record, replace(attempt, services=others), self._clock.now(), error
+            )
         else:
             record = ended(
                 view, record, self._clock.now(), error, is_refused=True, skipped=skipped

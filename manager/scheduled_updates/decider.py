@@ -80,6 +80,18 @@ def ended(
     return replace(record, services=services, attempt=None)
 
 
+def narrowed(
+    view: View, record: ScheduledUpdates, rest: UpdateAttempt, now: datetime, error: str
+) -> ScheduledUpdates:
+    """Go on with `rest`, and end the attempt of the other services with an error."""
+    refused = ended(view, record, now, error, is_refused=True).services
+    services = {
+        name: service if name in rest.services else refused[name]
+        for name, service in record.services.items()
+    }
+    return replace(record, services=services, attempt=rest)
+
+
 def _with_schedules(
     view: View, record: ScheduledUpdates, schedules: dict[str, str], now: datetime
 ) -> ScheduledUpdates:

@@ -158,16 +158,7 @@ def test_stopped_app_stays_stopped_and_rollback_lasts_until_the_next_push(site) 
 def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
     news = GitApp(*site, "news")
     with registry_on(news.cluster, "m1", tmp_path) as registry:
-
-        def publish(page: str) -> None:
-            image, docker = f"{registry}/news:latest", partial(news.cluster.docker, "m1")
-            (tmp_path / "image").mkdir(exist_ok=True)
-            for name, text in project(page).items():
-                (tmp_path / "image" / name).write_text(text)
-            docker("build", "-q", "-t", image, str(tmp_path / "image"))
-            docker("push", "-q", image)
-            docker("rmi", "-f", image)
-
+        publish = partial(publish_page, news, f"{registry}/news:latest", tmp_path / "image")
         publish("one")
         web = {"image": f"{registry}/news:latest", "init": True}
         commit = news.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
@@ -178,3 +169,40 @@ def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
         assert news.page() == "one"
         eventually(news.versions, lambda found: found == [(commit, "deployed")] * 2, 150)
     assert news.page() == "two"
+
+
+@pytest.mark.release
+def test_push_keeps_out_an_image_that_was_rolled_back(site, tmp_path: Path) -> None:
+    wiki = GitApp(*site, "wiki")
+    with registry_on(wiki.cluster, "m1", tmp_path) as registry:
+        image = f"{registry}/wiki:latest"
+        publish = partial(publish_page, wiki, image, tmp_path / "image")
+
+        def push(setting: str) -> None:
+            web = {"image": image, "init": True, "environment": {"SETTING": setting}}
+            wiki.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
+
+        publish("good")
+        push("1")
+        wiki.add()
+        publish("bad")
+        wiki.shoal("update", "wiki")
+        wiki.shoal("rollback", "wiki")
+        push("2")
+        assert "`shoal update wiki/web`" in wiki.sync()
+        assert wiki.page() == "good"
+        publish("fixed")
+        push("3")
+        wiki.sync()
+    assert wiki.page() == "fixed"
+
+
+def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
+    """Move a tag to an image that serves this page. The node keeps no copy."""
+    docker = partial(app.cluster.docker, "m1")
+    folder.mkdir(exist_ok=True)
+    for name, text in project(page).items():
+        (folder / name).write_text(text)
+    docker("build", "-q", "-t", image, str(folder))
+    docker("push", "-q", image)
+    docker("rmi", "-f", image)

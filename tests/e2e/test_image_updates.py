@@ -151,3 +151,21 @@ def test_pulled_images_go_with_their_app_unless_a_user_has_them(wiki: Wiki) -> N
     wiki.shoal("app rm trial --yes")
     eventually(present, lambda digests: unneeded not in digests, 150, pause=5)
     assert {previous, current, users} <= present()
+
+
+@pytest.mark.release
+def test_deploy_keeps_out_an_image_that_was_rolled_back(wiki: Wiki) -> None:
+    deploy = f"deploy -f {wiki.file} --name wiki"
+    wiki.publish("one")
+    wiki.write(web=wiki.image)
+    wiki.shoal(deploy)
+    wiki.publish("two")
+    wiki.shoal("update wiki")
+    wiki.docker("service", "rollback", "wiki_web")
+    assert "rolled back before" in wiki.shoal("outdated wiki")
+    wiki.write(web=wiki.image, worker=wiki.image)
+    for flag in ("--dry-run", "--json"):
+        assert "`shoal update wiki/web wiki/worker`" in wiki.shoal(f"{deploy} {flag}")
+    assert (wiki.release(), wiki.release("worker")) == ("one", "one")
+    wiki.shoal("update wiki/web wiki/worker")
+    assert (wiki.release(), wiki.release("worker")) == ("two", "two")

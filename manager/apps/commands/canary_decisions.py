@@ -9,11 +9,12 @@ from manager.apps.records.versions import missing_app
 from manager.apps.status.canaries import canaries_of, request_counts
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.orchestration.orchestrator.rolled_back_images import new_images, rejecting
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access.privileges import refuse
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition
 from shoal.model.rollouts import AppRollout
 from shoal.model.traffic import Traffic
@@ -61,8 +62,13 @@ class CanaryDecider:
                     f"app {self._app} was deployed again meanwhile; look at it first"
                 )
             ended = self._promoted(rollout, canaries) if verb == "promote" else None
-            changes = self._aborted(canaries) if ended is None else ended
-            return Group(tuple(map(Update, changes)), verb), rollout.app_version
+            changes: tuple[Change, ...] = tuple(
+                map(Update, self._aborted(canaries) if ended is None else ended)
+            )
+            if changes and verb == "abort":
+                images = new_images(self._view, self._app, rollout.app_version)
+                changes += rejecting(self._view, self._app, images)
+            return Group(changes, verb), rollout.app_version
 
         return await self._operations.writer.write(decide)
 

@@ -15,14 +15,14 @@ from manager.apps.records.busy_apps import why_busy
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.state.followed_tags import followed_tags
 from manager.apps.status.app import app_status
-from manager.control.image_logins import login_of, source_login
+from manager.control.image_logins import login_of
 from manager.control.operations import Operations
 from manager.store.keyed_changes import edit
 from manager.store.tables import tables_of
 from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import DeployRequest, UpdateRequest, Verdict
-from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.updates import ScheduledUpdates, update_command
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
@@ -34,6 +34,12 @@ from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
 _AT_ONCE = 4
+
+
+class FailedLookups(InvalidArgument):
+    """Some tags could not be looked up. A schedule may go on without the services `held`."""
+
+    held: frozenset[str] = frozenset()
 
 
 async def update_intent(
@@ -59,7 +65,7 @@ async def update_intent(
     tags = _MovedTags(operations, view, ask_agent, request, only_registries=is_scheduled)
     await run_all(tags.look_up(app, specs) for specs in choice.lookups().values())
     if tags.errors:
-        raise InvalidArgument.listing(sorted(tags.errors)).with_code(tags.code)
+        raise _failure(app, choice, tags, is_scheduled=is_scheduled)
     intent = await asyncio.to_thread(choice.intent, tags.pinned)
     backup = BackupRule.REQUIRED if is_scheduled else BackupRule.IF_SCHEDULED
     return replace(
@@ -92,6 +98,7 @@ class _MovedTags:
         self.pinned: dict[str, ServiceSpec] = {}
         self.notices: list[str] = []
         self.errors: list[str] = []
+        self.lost: set[str] = set()
         self.code = ""
 
     async def look_up(self, app: str, specs: Sequence[ServiceSpec]) -> None:
@@ -102,18 +109,15 @@ class _MovedTags:
                 await self._pin(AppSpec(name=app, services=services))
         except ClusterError as error:
             self.errors.append(f"cannot look up {image_of(specs[0])}: {error}")
+            self.lost.update(services)
             self.code = error.code if error.code in TEMPORARY_CODES else self.code
 
     async def _pin(self, app: AppSpec) -> None:
         view, me = self._view, self._operations.me
         running = list(filter(None, map(view.service_named, app.services)))
         sealer = self._operations.sealer
-        logins = (  # in the order of a deploy
-            *credentials_of(app, self._logins).values(),
-            source_login(view, sealer, running[0].spec),
-            *(login_of(view, sealer, service) for service in running),
-        )
-        login = next(filter(None, logins), "")
+        sent = credentials_of(app, self._logins).values()
+        login = next(filter(None, sent), "") or login_of(view, sealer, running)
         present = {
             image: await TagQueries(self._ask_agent, me).present(image, login)
             for image in dict.fromkeys(image_of(service.spec) for service in running)
@@ -127,7 +131,7 @@ class _MovedTags:
         pinner = ImagePinner(
             view, me, self._ask_agent, DeployRequest(document={}), lambda _: login
         )
-        found = await pinner.pinned(replace(app, services=moved))
+        found = await pinner.pinned(replace(app, services=moved), is_update=True)
         digests = {
             image_of(service.spec).partition("@")[2] for service in found.services.values()
         }
@@ -135,6 +139,24 @@ class _MovedTags:
             raise Conflict("the tag has just moved again; try again")
         self.pinned |= {name: service.spec for name, service in found.services.items()}
         self.notices += found.notices
+
+
+def _failure(
+    app: str, choice: UpdateChoice, tags: _MovedTags, *, is_scheduled: bool
+) -> FailedLookups:
+    """Return the error, with the command for the new images that it leaves out."""
+    held = choice.held_back(tags.lost, tags.pinned)
+    left = [
+        short_name(spec)
+        for name, spec in tags.pinned.items()
+        if (name in held or not is_scheduled) and not choice.is_rolled_back(spec)
+    ]
+    lines = sorted(tags.errors)
+    if left:
+        lines.append(f"to update the other services, run `{update_command(app, left)}`")
+    error = FailedLookups.listing(lines).with_code(tags.code)
+    error.held = frozenset(held)
+    return error
 
 
 def unchanged_summary(operations: Operations, intent: UpdateImages) -> str:

@@ -8,11 +8,15 @@ from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Depend
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.records.busy_apps import is_updating, why_busy
-from manager.apps.records.rejected_images import has_failed, rejected_images, unstarted_images
+from manager.apps.records.rejected_images import has_failed, rejected_images, skipped_images
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
-from manager.apps.state.followed_tags import FollowedTag
+from manager.apps.state.followed_tags import Fixed, FollowedTag
 from manager.lifecycle.first_starts import has_slow_start
+from manager.orchestration.orchestrator.rolled_back_images import (
+    has_returned_to_deployed_image,
+    rolled_back_images,
+)
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
@@ -50,12 +54,14 @@ class UpdateChoice:
     ) -> None:
         self._view, self._app, self._tags = view, app, tags
         self._is_scheduled = is_scheduled
+        self._is_by_name = bool(keys) and not is_scheduled
         self._services = named_services(view, app, ())
         self._waits = _transitive(dependencies(view, app))
         self._rejected = rejected_images(view, app)
+        self._rolled_back = rolled_back_images(view, app)
         asked = named_services(view, app, keys).keys()
         self._kept = {name: why for name in asked if (why := self._why_kept(name))}
-        if keys and self._kept and not is_scheduled:
+        if self._kept and self._is_by_name:
             raise FailedPrecondition("\n".join(self._kept_notices()))
         movable = asked - self._kept.keys()
         self._chosen = movable.union(*map(self._migrations, movable))
@@ -73,13 +79,7 @@ class UpdateChoice:
         """Return the intent. `pinned` may lack the services whose tags have not moved."""
         specs: dict[str, ServiceSpec] = {}
         skipped: set[str] = set()
-        unstarted = unstarted_images(self._view, self._app, self._rejected)
-        rejected = {
-            image
-            for name, images in self._rejected.items()
-            for image in images
-            if image not in unstarted.get(name, ())
-        }
+        rejected = skipped_images(self._view, self._app)
         for name in filter(self._chosen.__contains__, self._waits):
             (running,) = named(self._view, [self._services[name].spec])
             image = image_of(pinned.get(name, running))
@@ -103,6 +103,23 @@ class UpdateChoice:
             checked=frozenset(self._chosen),
             skipped=frozenset(skipped),
         )
+
+    def is_rolled_back(self, spec: ServiceSpec) -> bool:
+        return image_of(spec) in self._rolled_back
+
+    def held_back(self, lost: Collection[str], moved: Collection[str]) -> set[str]:
+        """Return the services that no schedule updates while the tags of `lost` are unknown.
+
+        A service and the jobs that it waits for may need images of the same release.
+        """
+        held: set[str] = set()
+        found = set(lost)
+        while found:
+            held |= found
+            jobs = {job for name in found for job in self._jobs(name)}
+            users = {name for name in moved if found.intersection(self._jobs(name))}
+            found = (jobs | users).intersection(moved) - held
+        return held
 
     def _with_restarts(self, specs: Mapping[str, ServiceSpec]) -> dict[str, AppService]:
         """Order the services, and add those that `depends_on` restarts with them."""
@@ -148,12 +165,20 @@ class UpdateChoice:
         return ""
 
     def _own_reason(self, name: str) -> str:
-        if fixed := self._tags[name].fixed:
+        if (fixed := self._tags[name].fixed) and not self._ends_rollback(name):
             return fixed.value
         if is_stopped(self._view, self._services[name]):
             return f"it is stopped until `shoal app start {self._app}`"
         is_skipped = self._is_scheduled and self._tags[name].is_pulled_once
         return "it has pull_policy: missing" if is_skipped else ""
+
+    def _ends_rollback(self, name: str) -> bool:
+        """The rollback of one service counts as a hotfix, unless the user names the service."""
+        return (
+            self._is_by_name
+            and self._tags[name].fixed is Fixed.HOTFIX
+            and has_returned_to_deployed_image(self._view, self._services[name])
+        )
 
     def _key(self, name: str) -> str:
         return short_name(self._services[name].spec)

@@ -1,13 +1,18 @@
-"""The images of an app that have failed or were rolled back. Pure.
+"""The images that a schedule skips: `rolled_back_images`, and those that have failed. Pure.
 
-Journals and canaries have these facts only for a while, so an app with a schedule stores them.
+Journals and canaries show a failure only for a while, so an app with a schedule stores it.
 """
 
 from collections.abc import Collection, Iterable, Mapping
 
-from manager.orchestration.orchestrator.spec_journal import entries_of, spec_of
+from manager.orchestration.orchestrator.rolled_back_images import (
+    rolled_back_images,
+    tag_of,
+    written_images,
+)
+from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.view import View
-from shoal.model.apps.journal import Outcome, SpecEntry, Writer
+from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary
@@ -24,11 +29,24 @@ def rejected_images(view: View, app: str) -> dict[str, tuple[str, ...]]:
     """Return the images by service. One that works later is no longer among them."""
     record = view.keyed(ScheduledUpdates, app)
     stored = record.rejected if record is not None else {}
+    rolled_back = rolled_back_images(view, app)
     return {
         service.spec.name: images
         for service in view.services_of_app(app)
-        if (images := _of_service(view, app, service, stored.get(service.spec.name, ())))
+        if (
+            images := _of_service(
+                view, app, service, stored.get(service.spec.name, ()), rolled_back
+            )
+        )
     }
+
+
+def skipped_images(view: View, app: str) -> set[str]:
+    """Return the images that were rolled back, or that a task has run and failed with."""
+    rejected = rejected_images(view, app)
+    unstarted = unstarted_images(view, app, rejected)
+    blamed = (set(images) - set(unstarted.get(name, ())) for name, images in rejected.items())
+    return set(rolled_back_images(view, app)).union(*blamed)
 
 
 def unstarted_images(
@@ -62,21 +80,18 @@ def has_failed(view: View, service: Service) -> bool:
 
 
 def _of_service(
-    view: View, app: str, service: Service, stored: Collection[str]
+    view: View, app: str, service: Service, stored: Collection[str], rolled_back: Iterable[str]
 ) -> tuple[str, ...]:
-    rejected, entries = dict.fromkeys(stored, True), entries_of(view, service)
+    rejected, present = dict.fromkeys(stored, True), image_of(service.spec)
     earlier: list[str] = []
-    for entry in entries:
-        if (spec := spec_of(view, service, entries, entry)) is None:
-            continue
-        image = image_of(spec)
+    for entry, image in written_images(view, service):
         if earlier and image != earlier[-1]:
-            if _goes_back(view, app, entry, is_known=image in earlier):
+            if entry.by is Writer.UNDO:
                 rejected[earlier[-1]] = True
             elif entry.outcome in _FAILURES:
                 rejected[image] = True
         # The journal may show that an image worked, but no longer that it was rolled back.
-        may_return = image not in stored or image == image_of(service.spec)
+        may_return = image not in stored or image == present
         if entry.outcome is Outcome.WORKED and image in rejected and may_return:
             rejected[image] = False
         earlier.append(image)
@@ -84,13 +99,10 @@ def _of_service(
     if canary is not None and canary.has_failed:
         version = view.keyed(AppVersion, f"{app}/{canary.app_version}")
         tried = version.services.get(service.spec.name) if version is not None else None
-        if tried is not None and image_of(tried) != image_of(service.spec):
+        if tried is not None and image_of(tried) != present:
             rejected[image_of(tried)] = True
-    return tuple(image for image in rejected if rejected[image])[-_KEPT:]
-
-
-def _goes_back(view: View, app: str, entry: SpecEntry, *, is_known: bool) -> bool:
-    if entry.by is Writer.ROLLOUT:
-        version = view.keyed(AppVersion, f"{app}/{entry.app_version}")
-        return version is not None and bool(version.restores)
-    return entry.by is Writer.UNDO or (is_known and not entry.is_from_file)
+    of_tag = sorted(
+        image for image in rolled_back if tag_of(image) == tag_of(present) and image != present
+    )
+    failed = [image for image in rejected if rejected[image] and image not in of_tag]
+    return (*failed[-_KEPT:], *of_tag)

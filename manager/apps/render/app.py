@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Restore, Scale
 from manager.apps.intents.selection import for_running_release
 from manager.apps.render.domains import with_domains
+from manager.apps.render.rollbacks import revived_secret_notices
 from manager.apps.render.target import Target
 from manager.apps.render.values import with_values
 from manager.apps.specs.service_specs import has_open_replicas, named
@@ -48,6 +49,13 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
         target = _without_unchanged(view, after, target)
     elif target.restores:
         target = _with_unchanged_optional(view, before, target)
+        specs = (
+            (after.release[name].service.spec, service.spec)
+            for name, service in target.app.services.items()
+        )
+        target = replace(
+            target, notices=(*target.notices, *revived_secret_notices(view, specs))
+        )
     reader = ValueReader(after.settings.stored, {}, after.finder)
     values = {
         name: reader.of(target.app.services.get(name, one.service).spec, target.sources[name])

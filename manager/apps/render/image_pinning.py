@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, read_answer
 from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.render.kept_images import KeptImages
 from manager.apps.render.platform_notices import (
     mismatch_notices,
     platform_notices,
@@ -95,8 +96,12 @@ class ImagePinner:
         self._refusals: list[str] = []
         self._app = self._code = ""
 
-    async def pinned(self, app: AppSpec) -> AppSpec:
-        """Return the app with its images pinned; raise if any image is missing."""
+    async def pinned(self, app: AppSpec, *, is_update: bool = False) -> AppSpec:
+        """Return the app with its images pinned; raise if any image is missing.
+
+        An update decides by itself about images that were rolled back.
+        """
+        kept = None if is_update else KeptImages(self._view, app.name)
         self._app = app.name
         # Match by image name: other services may use an image that one service builds.
         keys = {
@@ -105,10 +110,11 @@ class ImagePinner:
         specs = (service.spec for service in app.services.values())
         self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
         services = await run_by_key(
-            (name, self._pinned(service)) for name, service in app.services.items()
+            (name, self._pinned(service, kept)) for name, service in app.services.items()
         )
         if self._refusals:
             raise InvalidArgument.listing(sorted(self._refusals)).with_code(self._code)
+        self._notices += kept.notices() if kept else ()
         return replace(
             app,
             services=services,
@@ -127,12 +133,14 @@ class ImagePinner:
             if (image := image_of(service.spec)) not in self._built and "@" not in image
         )
 
-    async def _pinned(self, service: AppService) -> AppService:
+    async def _pinned(self, service: AppService, kept: KeptImages | None) -> AppService:
         spec = service.spec
         try:
             reference = parse_reference(image_of(spec)).tagged()
             async with self._slots:
                 pin = await self._pin(service, reference)
+                if kept and reference.digest is None and image_of(spec) not in self._built:
+                    pin = await self._unless_rolled_back(service, pin, kept)
         except ClusterError as error:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
@@ -176,6 +184,13 @@ class ImagePinner:
                 f" the registry lookup failed: {error}"
             )
             return found
+
+    async def _unless_rolled_back(
+        self, service: AppService, pin: _Pin, kept: KeptImages
+    ) -> _Pin:
+        """`--upgrade-data` asks for the new images, because no update can convert the data."""
+        image = kept.choose(service, pin.image, is_asked_for=self._request.upgrade_data)
+        return pin if image == pin.image else await self._pin(service, parse_reference(image))
 
     async def _with_platforms(self, service: AppService, pin: _Pin) -> _Pin:
         """Look up the platforms of a known digest. The deploy does not depend on that."""

@@ -1,6 +1,6 @@
 """Keeps a rollback from reviving values that an old version has written out, and lists them."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import current_secrets
@@ -15,7 +15,32 @@ from manager.view import View
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.errors import InvalidArgument
+from shoal.model.ids import SecretID
 from shoal.model.spec.service import ServiceSpec
+
+
+def revived_secret_notices(
+    view: View, specs: Iterable[tuple[ServiceSpec, ServiceSpec]]
+) -> Iterator[str]:
+    """Name the secrets that go back to an earlier content, such as that of a project's file.
+
+    `specs` has each service as its version stores it, and as the rollback writes it.
+    """
+    users: dict[str, list[str]] = {}
+    for stored, restored in specs:
+        service = view.service_named(stored.name)
+        running = secret_ids(service.spec) if service else {}
+        for name, identity in secret_ids(stored).items() & secret_ids(restored).items():
+            secret = view.secret(SecretID(identity))
+            if secret is not None and secret.replaced and running.get(name) != identity:
+                key = name.removeprefix(f"{app_of(stored.labels)}_")
+                users.setdefault(key, []).append(short_name(stored))
+    for key, services in sorted(users.items()):
+        yield (
+            f"secret {key} goes back to an earlier value in {', '.join(sorted(services))}. If"
+            " that value was revoked, deploy the current one again, or store it with `shoal"
+            " secret set`, whose values a rollback keeps"
+        )
 
 
 class KeptSettings:

@@ -11,7 +11,7 @@ from manager.apps.files.withheld import Withheld, stand_ins
 from manager.apps.intents.kinds import ChangeValues, Intent
 from manager.apps.records.settings import SECRET, VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
-from manager.apps.render.rollbacks import KeptSettings
+from manager.apps.render.rollbacks import KeptSettings, revived_secret_notices
 from manager.apps.render.target import Target
 from manager.apps.render.trust import prepared_changes, unattributed, untrusted_setting
 from manager.apps.specs.service_specs import named
@@ -102,7 +102,7 @@ def restored_spec(
     """
     app, (restored,) = app_of(spec.labels), named(view, [spec])
     if read_settings(view, sealer, app) == Settings():
-        return restored, []
+        return restored, list(revived_secret_notices(view, [(spec, restored)]))
     state = read_state(view, sealer, judged_history(view, sealer, app))
     hidden = {} if spec.name in withheld.services else {spec.name: withheld.names}
     settings = replace(state.settings, running=state.settings.accepted, withheld=hidden)
@@ -121,7 +121,10 @@ def restored_spec(
         state.history.accepted(spec.name) if spec.name in state.release else spec
     )
     ids = {key: own or running.get(key, "") for key, own in payload_ids(safe).items()}
-    return with_payload_ids(safe, ids), list(kept.notices())
+    return with_payload_ids(safe, ids), [
+        *kept.notices(),
+        *revived_secret_notices(view, [(spec, safe)]),
+    ]
 
 
 def _working_specs(

@@ -27,6 +27,7 @@ from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.orchestration.orchestrator.readiness import update_state
+from manager.orchestration.orchestrator.rolled_back_images import rejecting
 from manager.orchestration.orchestrator.spec_journal import (
     entries_of,
     is_unpromoted,
@@ -47,7 +48,7 @@ from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
-from shoal.model.defaults import image_registry
+from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
@@ -223,10 +224,12 @@ class ServiceWriter:
                 present, previous_spec=fallback_spec(view, present) or present.previous_spec
             )
             old = changed_service(view, earlier, request, now)
+            left = {image_of(present.spec)} - {image_of(old.spec)}
             changes = (
                 *(stopping(view, old, now) if is_stopped(view, present) else [Update(old)]),
                 *undone(view, present, old, now, has_failed=has_failed),
                 *(overriding(view, present, old) if by_user else ()),
+                *(rejecting(view, self._app, left) if by_user else ()),
             )
             return Group(changes, f"deploy of {self._app}")
 

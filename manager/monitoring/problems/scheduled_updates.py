@@ -10,6 +10,7 @@ from manager.pauses import SCHEDULED_UPDATES
 from manager.view import View
 from shoal.model.api.problems import OF_UPDATE, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.versions import short_name
 
 
 def with_failed_updates(view: View, others: Sequence[Problem]) -> list[Problem]:
@@ -38,8 +39,10 @@ def failed_updates(view: View) -> Iterator[Problem]:
             continue
         app, is_refused = record.app, all(failure.refusals for failure in failures.values())
         messages = dict.fromkeys(capitalized(failure.message) for failure in failures.values())
+        services = filter(None, map(view.service_named, failures))
+        keys = sorted(short_name(service.spec) for service in services)
         then = (
-            "Nothing was changed"
+            f"Nothing was changed in {', '.join(keys) or app}"
             if is_refused
             else "The schedule skips an image that ran and failed"
         )

@@ -6,6 +6,8 @@ from manager.orchestration.control_loop.service_rules import node_changed, task_
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.journal import Outcome, SpecJournal, journal_app, journal_key
+from shoal.model.apps.updates import RolledBackImages
+from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
 from shoal.model.rollouts import AppRollout
@@ -31,6 +33,21 @@ def journal(event: Event, view: View) -> Iterable[str]:
             return _undecided(view, "")
         case _:
             return ()
+
+
+def apps_with_history(view: View) -> Iterable[str]:
+    kinds = (AppVersion, SpecJournal, RolledBackImages)
+    return dict.fromkeys(_app(record.id) for kind in kinds for record in view.all_keyed(kind))
+
+
+@on_change_of(AppVersion, SpecJournal, RolledBackImages)
+def app_history(event: Event, view: View) -> Iterable[str]:
+    del view
+    return (_app(event.object.id),)
+
+
+def _app(record_id: str) -> str:
+    return record_id.split("/")[1]
 
 
 def _keys(objects: Iterable[object]) -> list[str]:

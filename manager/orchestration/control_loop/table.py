@@ -53,6 +53,7 @@ from manager.orchestration.orchestrator import (
     owned_records,
     replicated_mode,
     restart,
+    rolled_back_images,
     rolling_update,
     scale_records,
     service_removal,
@@ -205,6 +206,12 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "spec journals", journal_rules.journal, journal_rules.all_journals, spec_journal.decide
+    ),
+    Row(
+        "rolled back images",
+        journal_rules.app_history,
+        journal_rules.apps_with_history,
+        rolled_back_images.decide,
     ),
     Row(
         "first starts",

@@ -1,7 +1,8 @@
-"""The stored state of an app's scheduled updates. Pure."""
+"""The stored state of an app's image updates. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
+from shlex import join
 
 from msgspec import Struct
 
@@ -53,3 +54,19 @@ class ScheduledUpdates(KeyedObject, frozen=True, kw_only=True, gc=False):
     attempt: UpdateAttempt | None = None
     rejected: Mapping[str, tuple[str, ...]] = {}
     unstarted: Mapping[str, tuple[str, ...]] = {}
+
+
+class RolledBackImages(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The pinned images that a user has rolled back, keyed by the app.
+
+    `images` has for each the number of the app's version at that time.
+    """
+
+    table = "app-rolled-back-images"
+
+    images: Mapping[str, int]
+
+
+def update_command(app: str, services: Iterable[str]) -> str:
+    """Return the command that updates only these services, which have their short names."""
+    return join(("shoal", "update", *(f"{app}/{service}" for service in sorted(services))))

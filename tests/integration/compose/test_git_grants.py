@@ -11,7 +11,9 @@ from manager import pauses
 from manager.apps.commands.image_update import update_intent
 from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
-from manager.control.image_logins import login_of
+from manager.control.credentials import registry_auth_of
+from manager.control.image_logins import login_of, source_login
+from manager.outdated.check import check_apps
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller
 from shoal.model.access.image_names import NameChanges
@@ -187,7 +189,7 @@ def test_ended_grant_and_login_do_not_return(end):
         await app.git.add(Refresh="@weekly")
         assert await app.push(compose(*MEDIA, "r.test/a:1")) == ""
         await end(app)
-        assert not login_of(app.git.memory, app.operations.sealer, app.cluster.service("web"))
+        assert not login_of(app.git.memory, app.operations.sealer, [app.cluster.service("web")])
         assert "--volume media:rw`" in await app.push(compose(*MEDIA, "v2"))
         assert len((await app.grant(GRANT))["Grants"]) == 1
         assert "--volume media:rw`" in await app.push(compose(*MEDIA, "v2"))
@@ -307,7 +309,9 @@ async def test_each_repository_has_its_own_login_which_only_the_source_stores(ap
     text = compose("", "  b: {image: r.test/b}\n  c: {image: r.test/a/c}", "r.test/a")
     assert await app.push(text) == ""
     services = [app.cluster.service(name) for name in ("web", "b", "c")]
-    logins = [decode_auth(login_of(app.git.memory, app.operations.sealer, s)) for s in services]
+    logins = [
+        decode_auth(login_of(app.git.memory, app.operations.sealer, [s])) for s in services
+    ]
     assert [login and login.username for login in logins] == ["ada", "bob", None]
     assert not any(service.registry_auth for service in services)
     assert b"hunter22" not in msgspec.json.encode((shown, app.git.git.jobs))
@@ -336,7 +340,8 @@ async def test_user_s_login_wins_until_a_pushed_image_or_a_new_stored_login(app:
     def users() -> list[str]:
         """Of the last lookup, and of the pull."""
         memory, sealer = app.git.memory, app.operations.sealer
-        pull = login_of(memory, sealer, app.cluster.service("web"))
+        service = app.cluster.service("web")
+        pull = registry_auth_of(sealer, service) or source_login(memory, sealer, service.spec)
         return [decode_auth(sent).username for sent in (app.cluster.registry_headers[-1], pull)]
 
     own = {"r.test": RegistryAuth(username="admin", password="x")}
@@ -350,6 +355,10 @@ async def test_user_s_login_wins_until_a_pushed_image_or_a_new_stored_login(app:
         await update_intent(app.operations, app.cluster.answer, "shop", request)
         assert users()[0] == user
     await app.deploy(compose("", image="r.test/a:3"), credentials=own)
+    await check_apps(app.operations, app.cluster.answer, ["shop"], fresh=True)
+    assert users() == ["source", "admin"]
+    await update_intent(app.operations, app.cluster.answer, "shop", UpdateRequest())
+    assert users() == ["source", "admin"]
     await app.grant("login r.test/a", Username="renewed", Password="x")
     assert users()[1] == "renewed"
 
@@ -364,7 +373,7 @@ async def test_grants_and_logins_outlast_the_pauses_of_a_restore(app: Source):
     await manager.write(Delete(app.git.memory.find(identity)))
     await app.git.sync()
     assert await app.push(compose(image="r.test/a")) == ""
-    assert login_of(app.git.memory, app.operations.sealer, app.cluster.service("web"))
+    assert login_of(app.git.memory, app.operations.sealer, [app.cluster.service("web")])
 
 
 @with_source

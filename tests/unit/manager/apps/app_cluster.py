@@ -107,6 +107,7 @@ class AppCluster:
         self.deciding: asyncio.Task[None] | None = None  # the first leader's control loop
         self.release: int | None = 1
         self.moved: dict[str, str] = {}  # by repository, the name of its present content
+        self.withdrawn: set[str] = set()  # repositories that the registry no longer has
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
         self.pulled: list[str] = []  # the names by digest of each image on a manager
@@ -230,6 +231,8 @@ class AppCluster:
         self.registry_headers.append(headers["X-Registry-Auth"])
         if is_head:
             tag, _, running = unquote(path.partition("image=")[2]).partition("@")
+            if tag.partition(":")[0] in self.withdrawn:
+                return 404, encode({"message": "manifest unknown"})
             present = f"sha256:{self._digest(f'/distribution/{tag}/json')}"
             return 200, encode(PresentTag(digest=present, has_moved=present != running))
         digest = path.partition("@sha256:")[2][:64] or self._digest(path)

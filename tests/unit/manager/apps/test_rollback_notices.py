@@ -1,4 +1,4 @@
-"""What a rollback says about the replicas that it keeps."""
+"""What a rollback says about the replicas that it keeps, and the secrets that it restores."""
 
 from shoal.model.api.app_lifecycle import ScaleRequest
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -14,3 +14,15 @@ async def test_rollback_to_an_autoscaled_version_names_auto(shop: AppCluster) ->
     assert "keeps its 5 replicas; for those of version 1, run `shoal scale web=auto`" in (
         shop.notices
     )
+
+
+@simulated
+async def test_rollback_names_a_rotated_secret_without_its_value(shop: AppCluster) -> None:
+    for number in (1, 2):
+        web = {"image": f"web:{number}", "secrets": [{"source": "key"}, {"source": "same"}]}
+        secrets = {"key": {"content": f"hush {number}"}, "same": {"content": "hush"}}
+        await shop.deploy(project(web=web) | {"secrets": secrets})
+    await shop.rollback()
+    assert "secret key goes back to an earlier value in web" in shop.notices
+    assert "secret same" not in shop.notices
+    assert "hush" not in shop.notices

@@ -367,3 +367,16 @@ async def test_label_that_is_added_after_a_rollback_skips_its_digest(shop: AppCl
     await recorder.update(service.id, ServiceUpdate(spec=spec, version=service.version))
     await run_schedule(shop)
     assert (contents(shop, "web"), alert(shop)) == (["web"], "")
+
+
+@upgraded
+async def test_withdrawn_tag_holds_back_only_services_that_need_it(shop: AppCluster) -> None:
+    shop.completes_jobs = True
+    await shop.deploy(project(web=WEB, migrate=WEB | {"image": "job"}, api=WEB | MIGRATED))
+    shop.moved, shop.withdrawn = {"web": "new", "app": "new"}, {"job"}
+    await run_schedule(shop, 400)
+    assert contents(shop, "web", "api") == ["new", "app"]
+    assert "Cannot look up job:latest" in alert(shop)
+    assert "`shoal update shop/api`" in alert(shop)
+    assert "Nothing was changed in api, migrate" in alert(shop)
+    assert (await update(shop, "api")).changed

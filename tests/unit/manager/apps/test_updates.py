@@ -212,3 +212,12 @@ async def test_deployer_updates_no_privileged_service(shop: AppCluster) -> None:
         with pytest.raises(PermissionDenied, match="vpn"):
             await update(shop)
         assert (await update(shop, "web")).changed
+
+
+@upgraded
+async def test_withdrawn_tag_names_the_command_for_other_services(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web", db="db", cache="cache"))
+    shop.moved, shop.withdrawn = {"web": "new"}, {"cache"}
+    with pytest.raises(InvalidArgument, match=r"(?s)cache:latest.*`shoal update shop/web`"):
+        await update(shop)
+    assert (await update(shop, "web")).changed

@@ -1,0 +1,198 @@
+"""A deploy does not bring back an image that a user has rolled back."""
+
+import asyncio
+
+import pytest
+
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.fixes import Fixes
+from manager.apps.commands.version_recorder import VersionRecorder
+from manager.control.services import ServiceUpdate
+from manager.orchestration.orchestrator.rolled_back_images import KEPT_PER_TAG, rejecting
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.updates import RolledBackImages
+from shoal.model.changes import Delete
+from shoal.model.defaults import image_of
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
+from tests.unit.manager.apps.test_updates import MIGRATED, contents, update, upgraded
+
+WEB = project(web="web")
+
+
+async def take_bad_image(shop: AppCluster, document: dict = WEB, **options) -> None:
+    await shop.deploy(document, **options)
+    shop.moved = {"web": "bad"}
+    assert (await shop.deploy(document, **options)).changed
+
+
+async def docker_rollback(shop: AppCluster) -> None:
+    service = shop.service("web")
+    request = ServiceUpdate(spec=service.spec, version=service.version, rollback="previous")
+    await VersionRecorder(shop.manager.operations, shop.manager.clock).update(
+        service.id, request
+    )
+    await asyncio.sleep(30)
+
+
+async def dashboard_rollback(shop: AppCluster) -> None:
+    operations, clock = shop.manager.operations, shop.manager.clock
+    deployer = Deployer(operations, clock, shop.answer)
+    await Fixes(operations, clock, deployer, [shop.service("web")]).roll_back()
+    await asyncio.sleep(30)
+
+
+each_rollback = pytest.mark.parametrize(
+    "roll_back", [AppCluster.rollback, docker_rollback, dashboard_rollback]
+)
+
+
+@each_rollback
+def test_deploy_keeps_the_running_image_until_the_tag_moves(roll_back) -> None:
+    @upgraded
+    async def run(shop: AppCluster) -> None:
+        shop.platforms = [{"architecture": "amd64", "os": "linux"}]
+        await take_bad_image(shop)
+        await roll_back(shop)
+        tasks = shop.running("web")
+        assert (await shop.deploy(WEB, confirmed=())).succeeded
+        assert (contents(shop, "web"), shop.running("web")) == (["web"], tasks)
+        assert "run `shoal update shop/web`" in shop.notices
+        shop.moved = {"web": "fixed"}
+        await shop.deploy(WEB)
+        assert contents(shop, "web") == ["fixed"]
+
+    run()
+
+
+@each_rollback
+def test_update_of_the_service_ends_the_rejection(roll_back) -> None:
+    @upgraded
+    async def run(shop: AppCluster) -> None:
+        await take_bad_image(shop)
+        await roll_back(shop)
+        await update(shop, "web")
+        assert "rolled back before" in shop.notices
+        await shop.deploy(WEB)
+        assert contents(shop, "web") == ["bad"]
+        assert not shop.memory.all_keyed(RolledBackImages)
+
+    run()
+
+
+@each_rollback
+def test_second_rollback_returns_to_the_image_for_good(roll_back) -> None:
+    @upgraded
+    async def run(shop: AppCluster) -> None:
+        await take_bad_image(shop)
+        await roll_back(shop)
+        await roll_back(shop)
+        await shop.deploy(WEB)
+        assert contents(shop, "web") == ["bad"]
+        assert "rolled back" not in shop.notices
+
+    run()
+
+
+@each_rollback
+def test_rollback_of_an_unfinished_update_rejects_its_image(roll_back) -> None:
+    @upgraded
+    async def run(shop: AppCluster) -> None:
+        await shop.deploy(WEB)
+        shop.moved = {"web": "slow"}
+        deploy = shop.start(shop.deploy(WEB))
+        await asyncio.sleep(5)
+        await roll_back(shop)
+        await deploy
+        await shop.deploy(WEB)
+        assert contents(shop, "web") == ["web"]
+
+    run()
+
+
+@upgraded
+async def test_rollback_of_an_older_manager_lasts_until_the_app_is_removed(
+    shop: AppCluster,
+) -> None:
+    await take_bad_image(shop)
+    await shop.rollback()
+    await shop.manager.write(Delete(shop.memory.keyed(RolledBackImages, APP)))
+    for number in range(12):
+        await shop.deploy(project(web={"image": "web", "environment": {"N": str(number)}}))
+    assert 3 not in shop.versions()
+    assert contents(shop, "web") == ["web"]
+    await shop.remover.remove()
+    await asyncio.sleep(5)
+    assert not shop.memory.all_keyed(RolledBackImages)
+
+
+@upgraded
+async def test_record_keeps_few_images_and_only_of_used_tags(shop: AppCluster) -> None:
+    await shop.deploy(WEB)
+    images = (f"{name}:latest@sha256:{n:064}" for n in range(30) for name in ("web", "gone"))
+    await shop.manager.write(*rejecting(shop.memory, APP, images))
+    await asyncio.sleep(1)
+    assert len(shop.memory.keyed(RolledBackImages, APP).images) == KEPT_PER_TAG
+
+
+@upgraded
+async def test_new_and_renamed_services_get_the_kept_image(shop: AppCluster) -> None:
+    shop.completes_jobs = True
+    await take_bad_image(shop)
+    await shop.rollback()
+    side = {"image": "web", "network_mode": "service:site"}
+    document = project(migrate="web", site=MIGRATED | {"image": "web"}, side=side)
+    for _ in range(2):
+        assert (await shop.deploy(document, remove_orphans=True)).succeeded
+        assert contents(shop, "migrate", "site", "side") == ["web"] * 3
+    await update(shop, "site")
+    await shop.deploy(document)
+    assert contents(shop, "migrate", "site", "side") == ["bad", "bad", "web"]
+
+
+@upgraded
+async def test_changed_digest_or_tag_is_obeyed(shop: AppCluster) -> None:
+    await take_bad_image(shop)
+    for image in (image_of(shop.service("web").spec), "web:2", "web:2"):
+        await shop.rollback()
+        await shop.deploy(project(web=image))
+        assert contents(shop, "web") == ["bad"]
+    assert "gets the image of web:2 that was rolled back before" in shop.notices
+
+
+@upgraded
+async def test_built_image_is_deployed_again(shop: AppCluster) -> None:
+    document = project(web={"image": "web", "build": {"context": "."}}, worker="web")
+    await take_bad_image(shop, document, images={"web": "web"})
+    await shop.rollback()
+    await shop.deploy(document, images={"web": "web"})
+    assert contents(shop, "web", "worker") == ["bad", "bad"]
+    assert "rolled back" not in shop.notices
+
+
+@upgraded
+async def test_failed_deploy_is_retried_until_the_user_rolls_it_back(shop: AppCluster) -> None:
+    document = project(web={"image": "web", "pull_policy": "always"}, api="api")
+    await shop.deploy(document)
+    shop.moved = {"web": "crash", "api": "new"}
+    for _ in range(2):
+        assert not (await shop.deploy(document)).succeeded
+    await shop.rollback()
+    assert (await shop.deploy(document)).succeeded
+    assert contents(shop, "web", "api") == ["web", "api"]
+
+
+@with_canaries
+async def test_aborted_canary_is_rejected_but_a_superseded_one_is_not(cluster: CanaryCluster):
+    shop, document = cluster.shop, project(web=web("web"))
+    await shop.deploy(document)
+    shop.moved = {"web": "new"}
+    await shop.deploy(document, canary=CanaryOptions(share=10))
+    shop.moved = {"web": "bad"}
+    await shop.deploy(document, canary=CanaryOptions(share=10))
+    await cluster.decide("abort")
+    await shop.deploy(document)
+    assert contents(shop, "web") == ["web"]
+    shop.moved = {"web": "new"}
+    await shop.deploy(document)
+    assert contents(shop, "web") == ["new"]
