@@ -78,5 +78,8 @@ def _findings(image: ImageStatus) -> set[str]:
 
 
 def _line(image: ImageStatus) -> str:
-    facts = filter(None, (image.updates, image.error and f"unknown: {image.error}"))
+    facts = filter(
+        None,
+        (image.updates, image.note * image.rejected, image.error and f"unknown: {image.error}"),
+    )
     return f"{image.app}/{image.service} ({image.image}): {'; '.join(facts)}"[:_LINE_LENGTH]

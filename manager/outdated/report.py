@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from manager.apps.records.rejected_images import skipped_images
 from manager.apps.records.versions import current_specs
 from manager.view import View, is_review_app
 from shoal.model.api.outdated import ImageState, ImageStatus
@@ -12,6 +13,7 @@ from shoal.model.defaults import image_of
 from shoal.model.image_checks import AppImageChecks, ImageCheck
 
 _NOT_CHECKED = "not checked yet"
+_REJECTED = "the new digest failed or was rolled back before"
 
 
 def main_apps(view: View) -> list[str]:
@@ -23,21 +25,25 @@ def main_apps(view: View) -> list[str]:
 def image_statuses(view: View, apps: Iterable[str]) -> Iterator[ImageStatus]:
     for app in apps:
         stored = view.keyed(AppImageChecks, app)
+        rejected = skipped_images(view, app) if stored else set()
         for name, spec in sorted(current_specs(view, app).items()):
             image = image_of(spec)
             known = _still_true(stored.services.get(name), image) if stored else None
             check = known or ImageCheck(image=image, error=_NOT_CHECKED)
+            tag, _, digest = image.partition("@")
+            is_rejected = check.has_moved and f"{tag}@{check.present}" in rejected
             yield ImageStatus(
                 app=app,
                 service=short_name(spec),
-                image=image.partition("@")[0],
+                image=tag,
                 state=_state(check),
-                digest=image.partition("@")[2],
+                digest=digest,
                 registry_digest=check.present,
                 tag_moved=check.has_moved,
                 newest_in_major=check.in_major,
                 newest=check.newest,
-                note=check.note,
+                note="; ".join(filter(None, (_REJECTED * is_rejected, check.note))),
+                rejected=is_rejected,
                 error=check.error,
                 checked_at=stored.checked_at if stored and known else None,
                 tags_listed_at=check.listed_at,

@@ -87,7 +87,12 @@ def _print_images(images: Sequence[ImageStatus], *, with_times: bool) -> None:
     print(f"\n{counts_text(images)}.")
     if not with_times and any(map(_has_cached_list, images)):
         print("Tag lists are up to 10 minutes old; --no-cache fetches them again.")
-    if any(image.tag_moved and not image.note for image in images):
+    if any(image.rejected for image in images):
+        print(
+            "To deploy a new digest, run `shoal update APP/SERVICE`. `shoal update APP` also"
+            " takes the digests that failed or were rolled back."
+        )
+    elif any(image.tag_moved and not image.note for image in images):
         print("To deploy a new digest, run `shoal update APP`.")
     if any(image.newest for image in images):
         print("To use a newer version, change the tag in the Compose file and deploy.")

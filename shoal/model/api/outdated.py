@@ -40,6 +40,7 @@ class ImageStatus(FullJSON, frozen=True, kw_only=True):
     error: str
     checked_at: datetime | None
     tags_listed_at: datetime | None
+    rejected: bool = False
 
     @property
     def updates(self) -> str:

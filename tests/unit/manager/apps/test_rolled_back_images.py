@@ -9,6 +9,8 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.control.services import ServiceUpdate
 from manager.orchestration.orchestrator.rolled_back_images import KEPT_PER_TAG, rejecting
+from manager.outdated.check import check_apps, saving
+from manager.outdated.report import image_statuses
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.changes import Delete
@@ -196,3 +198,16 @@ async def test_aborted_canary_is_rejected_but_a_superseded_one_is_not(cluster: C
     shop.moved = {"web": "new"}
     await shop.deploy(document)
     assert contents(shop, "web") == ["new"]
+
+
+@upgraded
+async def test_outdated_marks_the_digest_that_was_rolled_back(shop: AppCluster) -> None:
+    await take_bad_image(shop)
+    await shop.rollback()
+    for content, is_rejected in (("bad", True), ("fixed", False)):
+        shop.moved = {"web": content}
+        checks = await check_apps(shop.manager.operations, shop.answer, [APP], fresh=True)
+        await shop.manager.write(*saving(shop.memory, checks, shop.manager.clock.now()))
+        (image,) = image_statuses(shop.memory, [APP])
+        assert image.tag_moved
+        assert image.rejected == ("rolled back" in image.note) == is_rejected

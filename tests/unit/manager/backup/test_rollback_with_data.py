@@ -467,3 +467,17 @@ async def test_version_and_its_images_are_kept_as_long_as_its_backup(shop):
     assert list(shop.cluster.versions()) == [1, *range(4, 14)]
     assert (await shop.roll_back(version=1)).succeeded
     assert shop.state == OLD
+
+
+@pytest.mark.parametrize("content", ["new", "crash"])
+def test_deploy_keeps_out_the_image_that_was_rolled_back_with_data(content):
+    @with_shop
+    async def run(shop):
+        await shop.update("web:1", api={"image": "api"})
+        shop.cluster.moved = {"api": content}
+        await shop.update("web:1", api={"image": "api"})
+        assert (await shop.roll_back()).succeeded
+        assert (await shop.update("web:1", api={"image": "api"})).succeeded
+        assert contents(shop.cluster, "api") == ["api"]
+
+    run()

@@ -21,4 +21,5 @@ export interface ImageStatus {
   Error: string;
   CheckedAt: string | null;
   TagsListedAt: string | null;
+  Rejected: boolean;
 }

@@ -88,6 +88,13 @@ export default function Updates() {
                 )}
               </Notice>
             )}
+            {data.Images.some(({ Rejected }) => Rejected) && (
+              <Notice tone="warn">
+                {withCode(
+                  "`shoal update APP` also takes the digests that failed or were rolled back. To leave them out, name the other services: `shoal update APP/SERVICE`.",
+                )}
+              </Notice>
+            )}
             <Table
               label="Images of apps"
               rows={[...images].sort((a, b) => rankOf(a) - rankOf(b))}
