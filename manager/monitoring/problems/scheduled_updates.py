@@ -9,7 +9,7 @@ from manager.monitoring.problems.wording import capitalized, sentences
 from manager.pauses import SCHEDULED_UPDATES
 from manager.view import View
 from shoal.model.api.problems import OF_UPDATE, Action, Problem, ProblemKind, Severity
-from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
 from shoal.model.apps.versions import short_name
 
 
@@ -46,6 +46,8 @@ def failed_updates(view: View) -> Iterator[Problem]:
             if is_refused
             else "The schedule skips an image that ran and failed"
         )
+        if view.keyed(RolledBackImages, app):
+            then += ". An update by hand also takes an image that was rolled back"
         outcome = "could not begin" if is_refused else "has failed"
         yield Problem(
             id=f"{OF_UPDATE}{app}",
