@@ -39,7 +39,7 @@ class _Events:
         self.changed.set()
 
     def event(self) -> JobEvent:
-        return JobEvent(step=self._step)
+        return JobEvent(step=str(self._step))
 
 
 class VolumeJobHandlers:

@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from agent.backups.databases.database import Database
-from agent.backups.databases.detection import DATABASES, directory_of
+from agent.backups.databases.detection import DATABASES, data_directories, directory_of
 from agent.backups.databases.own_files import OWN_FILES, OwnFiles
 from agent.backups.files import other_files, snapshots
 from agent.backups.scripts import (
@@ -83,6 +83,8 @@ class DumpLoading:
         self._report = report
         self._is_started = False
         self._is_repair = False
+        self._directory = ""
+        self._bypassed = ""
         self._env: Mapping[str, str] = {}
         self._set_aside: list[str] = []
 
@@ -95,6 +97,7 @@ class DumpLoading:
         """
         content = await snapshots.content_of(restic, snapshot)
         content = await snapshots.with_latest_other_files(restic, snapshot, content)
+        self._directory = await self._directory_in_use(volume, content.directory)
         attempt = partial(self._attempt, volume, restic, snapshot, content, target)
         notes = (_standby_warning(self._loader.service),) if content.is_standby else ()
         try:
@@ -106,6 +109,18 @@ class DumpLoading:
         self._is_started, self._is_repair, self._set_aside = False, True, []
         await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
         return (*await attempt(), *notes)
+
+    async def _directory_in_use(self, volume: str, saved: str) -> str:
+        """Return where the volume has its database now, which may differ from the backup."""
+        volumes = self._engine.volumes
+        if volume not in volumes or volumes.why_closed(volume):
+            return saved
+        search = partial(data_directories, Path(volumes.get(volume).mountpoint))
+        try:
+            found = await volumes.on_files(volume, search)
+        except OSError:  # a restore also replaces a damaged volume
+            return saved
+        return next((d.path for d in found if d.format is self._kind and d.is_alone), saved)
 
     async def _attempt(
         self, volume: str, restic: Restic, snapshot: str, content: SnapshotContent, target: Path
@@ -172,6 +187,7 @@ class DumpLoading:
     ) -> AsyncIterator[tuple[Container, Database | None]]:
         """Run the service on `target`; a known database accepts connections in the block."""
         service = self._new_service()
+        service.directory, service.bypassed = self._directory, self._bypassed
         async with service.running(volume, target) as container:
             launch = launch_of(container)
             self._env = launch.env
@@ -182,6 +198,7 @@ class DumpLoading:
                     self._engine.execs, container, title, database.script(""), env
                 ).run()
             self._is_started = True
+            self._bypassed = service.bypassed
             yield container, database
 
     async def _load(
@@ -196,7 +213,7 @@ class DumpLoading:
             script = self._script(container, database, beginning, content.image)
             await script.write(_joined(beginning, dump))
         await asyncio.to_thread(self._data_directory, target)
-        return script.warnings
+        return tuple(filter(None, (self._bypassed, *script.warnings)))
 
     def _script(
         self, container: Container, database: Database | None, beginning: bytes, image: str

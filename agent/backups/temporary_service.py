@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import posixpath
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -10,16 +11,18 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.backups.databases import wrappers
-from agent.backups.databases.database import Database, Launch
-from agent.backups.databases.detection import DATABASES
+from agent.backups.databases.database import NOT_READY, Database, Launch
+from agent.backups.databases.detection import DATABASES, data_directories
 from agent.backups.guards import guarded
 from agent.backups.leftovers import RESTORE_LABEL, remove_loader, secrets_directory
 from agent.backups.loading_container import is_init_script, loading_request, with_env
 from agent.backups.scripts import (
+    ScriptFailed,
     last_lines,
     launch_of,
     variables,
 )
+from agent.backups.server_start import Delay, starts_server
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine import image_defaults
 from agent.engine.container import Container
@@ -73,6 +76,9 @@ class TemporaryService:
     Attributes:
         database: that of `kind`, or else of the image, once the container has started.
         checks_health: a database has to pass its health check too, within about a minute.
+        directory: where in the volume a server without its supervisor creates a database.
+        bypassed: why the server runs without the service's command, if it does. Set it
+            beforehand to skip the attempt with that command.
     """
 
     def __init__(
@@ -95,6 +101,8 @@ class TemporaryService:
         self._volumes: list[Volume] = []
         self.database: Database | None = DATABASES.get(kind) if kind else None
         self.checks_health = False
+        self.directory = ""
+        self.bypassed = ""
 
     @asynccontextmanager
     async def running(self, volume: str, files: Path) -> AsyncIterator[Container]:
@@ -105,7 +113,7 @@ class TemporaryService:
         staged = self._new_volume()
         try:
             archives.exchange(Path(staged.mountpoint), files)
-            container = await self._start(volume, staged)
+            container = await self._start_server(volume, staged)
             try:
                 async with guarded(partial(self._check_running, container)):
                     await self._wait_until_healthy(container)
@@ -115,6 +123,11 @@ class TemporaryService:
                 await self._check_running(container)  # then its log has the cause
                 if container.state.oom_killed:  # one of the server's processes
                     raise FailedPrecondition(f"{error} (out of memory)") from error
+                if isinstance(error, ScriptFailed) and error.status == NOT_READY:
+                    raise FailedPrecondition(
+                        f"{error}. The container has no network; its last output:"
+                        f" {await self._last_output(container) or 'none'}"
+                    ) from error
                 raise
             self._report(f"stopping the temporary {self._loader.service}")
             seconds = None if self.database is None else _STOP_SECONDS
@@ -137,15 +150,52 @@ class TemporaryService:
             with suppress(NotFound):  # it went with the container
                 await asyncio.to_thread(self._engine.volumes.remove, volume.name)
 
-    async def _start(self, volume: str, staged: Volume) -> Container:
+    async def _start_server(self, volume: str, staged: Volume) -> Container:
+        """Start the service's command, or only the server if that command starts none."""
         self._report(f"starting a temporary {self._loader.service}")
+        container = await self._start(volume, staged)
+        if self.database is None or self.bypassed:
+            return container
+        on_delay = partial(self._report_delay, container)
+        if await starts_server(self._engine, container, on_delay):
+            return container
+        # Before an upgrade's swap, an exit may mean that the command does not fit the version.
+        has_failed = self.checks_health and not container.state.running
+        if has_failed or not self.database.is_supervised(launch_of(container)):
+            return container
+        name, service = self.database.name, self._loader.service
+        self.bypassed = (
+            f"{name} ran without the command of service {service}, which started no server"
+            f" without a network (last output: {await self._last_output(container) or 'none'})"
+        )
+        self._report(Delay(f"starting {name} without the command of service {service}"))
+        await remove_loader(self._engine, self._id)
+        return await self._start(volume, staged)
+
+    async def _report_delay(self, container: Container) -> None:
+        step = f"waiting for the server in a temporary {self._loader.service} without a network"
+        output = await self._last_output(container)
+        self._report(Delay(f"{step}: {output}".removesuffix(": ")))
+
+    async def _data_path(self, request: ContainerCreate, staged: Volume) -> str:
+        """Return where the container sees the volume's database, or else `directory`."""
+        found = await asyncio.to_thread(data_directories, Path(staged.mountpoint))
+        paths = (d.path for d in found if DATABASES[d.format] is self.database)
+        mounts, path = request.host_config.mounts, self._loader.path
+        options = next(m.volume_options for m in mounts if m.target.rstrip("/") == path)
+        subpath = options.subpath if options else ""
+        relative = posixpath.relpath(f"/{next(paths, self.directory)}", f"/{subpath}")
+        return posixpath.normpath(f"{path}/{relative}")
+
+    async def _start(self, volume: str, staged: Volume) -> Container:
         host_files = await host_files_of(self._loader)
         request = loading_request(self._loader, volume, staged.name, host_files)
         await self._images.fetch(request)
         seeds = self._seeds(request, staged)
         await seeds.fetch()
+        data = await self._data_path(request, staged) if self.bypassed else ""
         created, _ = await self._engine.create(
-            self._adapted(request),
+            self._adapted(request, data),
             f"{self._loader.task.service_name}.restore.{self._id}",
             labels={RESTORE_LABEL: self._id},
             files=await self._provide_files(),
@@ -167,7 +217,7 @@ class TemporaryService:
         container = replace(task.container, mounts=mounts)
         return TaskSeeds(self._engine, self._images, replace(task, container=container))
 
-    def _adapted(self, request: ContainerCreate) -> ContainerCreate:
+    def _adapted(self, request: ContainerCreate, data: str) -> ContainerCreate:
         """Apply what the image's database needs. Only another image keeps its health check."""
         image = config_of_image(self._store.find(request.image))
         config = image_defaults.merge(config_of(request), image)
@@ -177,6 +227,9 @@ class TemporaryService:
         if self.database is None:
             return request
         launch = self.database.for_loading(launch, new_hex_id())
+        if self.bypassed:
+            launch = self.database.without_supervisor(launch, data)
+            request = replace(request, stop_signal="SIGINT")
         mounts = request.host_config.mounts
         if self.database.stand_alone:
             launch, scripts = wrappers.wrapped(self.database, launch), self._new_volume()
@@ -184,7 +237,7 @@ class TemporaryService:
             mount = Mount(type="volume", source=scripts.name, target=wrappers.DIRECTORY)
             mounts = (*mounts, replace(mount, read_only=True))
         health = HealthConfig(test=("NONE",))
-        if self.checks_health and config.healthcheck is not None:
+        if self.checks_health and config.healthcheck is not None and not self.bypassed:
             health = replace(
                 _QUICK_CHECK, test=config.healthcheck.test, timeout=config.healthcheck.timeout
             )
@@ -227,6 +280,7 @@ class TemporaryService:
     async def _check_running(self, container: Container) -> None:
         if not (state := container.state).running:
             cause = "out of memory" if state.oom_killed else await self._last_output(container)
+            cause = "; ".join(filter(None, (cause, self.bypassed)))
             raise FailedPrecondition(
                 f"the temporary {self._loader.service} exited with"
                 f" {state.exit_code}: {cause}".removesuffix(": ")

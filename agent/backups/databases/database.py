@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 
 WARNING, DOUBT = "shoal-warning: ", "shoal-doubt: "
+NOT_READY = 75
+"""The exit status of a script whose server has not started in time."""
 
 _HELPERS = rf"""
 set -eu
@@ -37,7 +39,8 @@ program() {{
 wait_for_server() {{
     waited=0
     until connect; do
-        [ $((waited += 1)) -le "$SHOAL_WAIT" ] || fail "the server is not ready: $reason"
+        [ $((waited += 1)) -le "$SHOAL_WAIT" ] ||
+            (fail "the server is not ready: $reason") || exit {NOT_READY}
         sleep 1
     done
 }}
@@ -73,6 +76,9 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
         dump_env: returns further variables for `load`, given the first MiB or more of the dump.
         for_loading: returns how to start the container into which a dump is loaded. `secret`
             is a new random text.
+        is_supervised: whether a launch has a program before the server, which may need the
+            network, and which `without_supervisor` can leave out.
+        without_supervisor: returns a launch of only the server, on the given data directory.
         stand_alone: changes `"$@"`, the arguments of a temporary server, so that it joins no
             cluster, follows no primary and accepts writes; see `wrappers`.
     """
@@ -89,6 +95,8 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
     script_env: Callable[[Launch], Mapping[str, str]] = lambda _: {}
     dump_env: Callable[[bytes], Mapping[str, str]] = lambda _: {}
     for_loading: Callable[[Launch, str], Launch] = lambda launch, _: launch
+    is_supervised: Callable[[Launch], bool] = lambda _: False
+    without_supervisor: Callable[[Launch, str], Launch] = lambda launch, _: launch
     stand_alone: str = ""
 
     def script(self, work: str) -> str:

@@ -24,16 +24,6 @@ _SESSIONS = r"""
 export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off -c role=none'
 PGOPTIONS="$PGOPTIONS -c search_path=pg_catalog -c synchronous_commit=local"
 export PGCLIENTENCODING=UTF8
-in_each_database() {
-    statements=$(cat)
-    databases=$(sql -c "SELECT oid FROM pg_database
-        WHERE datallowconn AND datname <> 'template0'")
-    for database in $databases; do
-        name=$(sql -c "SELECT datname FROM pg_database WHERE oid = $database")
-        printf '%s\n' "$statements" |
-            PGDATABASE=$name psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@"
-    done
-}
 """
 
 # $SHOAL_SYSTEM is the identifier in the volume's files. A server that has created a database
@@ -52,7 +42,8 @@ slots=$(sql -c "SELECT string_agg(slot_name, ', ') FROM pg_replication_slots")
 """
 
 # Each line is [kind, name, value]. An extension's own tables depend on its version, and a
-# materialized view is computed again, so their rows are not counted.
+# materialized view is computed again, so their rows are not counted. A membership has the
+# options of all its grants; before version 16, it had only ADMIN.
 _CENSUS = r"""
 sql <<'END'
 SELECT json_build_array('POSTGRES_USER', '', current_user);
@@ -62,7 +53,11 @@ SELECT json_build_array('role', rolname, concat_ws(' ', rolsuper, rolinherit, ro
 SELECT json_build_array('the password of role', rolname, rolpassword)
 FROM pg_authid WHERE rolpassword IS NOT NULL;
 SELECT json_build_array('membership', format('of %s in %s', member::regrole, roleid::regrole),
-    '') FROM pg_auth_members WHERE member::regrole::text !~ '^pg_';
+    format('ADMIN %s INHERIT %s SET %s', bool_or(admin_option)::text,
+        bool_or(coalesce((to_json(m) ->> 'inherit_option')::bool, rolinherit))::text,
+        bool_or(coalesce((to_json(m) ->> 'set_option')::bool, true))::text))
+FROM pg_auth_members m JOIN pg_authid r ON r.oid = member
+WHERE rolname !~ '^pg_' GROUP BY member, roleid;
 SELECT json_build_array('the encoding and locale of database', datname,
     concat_ws(' ', pg_encoding_to_char(encoding), datcollate, datctype))
 FROM pg_database WHERE datname <> 'template0';

@@ -79,6 +79,8 @@ class Conversion:
         service.checks_health = True
         async with service.running(self._switch.volume, self.result) as container:
             census.check_same(before, await self._census(container, self._new))
+        if service.bypassed:
+            self.warnings.append(f"no health check ran before the swap: {service.bypassed}")
         return census.summary(before)
 
     async def _read_old(self) -> census.Census:
@@ -89,7 +91,8 @@ class Conversion:
             title = f"the check of {self._old}"
             check = self._script(server, title, census.CHECK_SERVER, SHOAL_SYSTEM=system)
             await check.run()
-            dump = self._script(server, f"the dump of {self._old}", POSTGRES.dump)
+            title = f"the dump of {self._old}"
+            dump = self._script(server, title, POSTGRES.dump, SHOAL_UPGRADE="1")
             with gzip.open(self._dump, "wb", compresslevel=1) as file:
                 async with aclosing(dump.read(old.settings.silent_seconds)) as chunks:
                     async for chunk in chunks:
@@ -137,6 +140,7 @@ class Conversion:
         await _copy(self._outer, self.result)
         await _copy(self._inner, inner)
         service = self._new_service(self._servers.new)
+        service.directory = wanted.directory
         async with service.running(self._switch.volume, self.result) as server:
             await self._script(server, f"the start of {self._new}", "").run()
         if not await asyncio.to_thread(files.has_files, self.result, wanted):
