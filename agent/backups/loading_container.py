@@ -16,6 +16,8 @@ from shoal.model.volume_jobs import DumpLoader
 
 INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
 """The official images run these on a new database. The dump has what they once created."""
+_LINUXSERVER_INIT_SCRIPTS = "/config/initdb.d"
+"""linuxserver's MariaDB has them in its volume."""
 
 
 def loading_request(
@@ -51,7 +53,13 @@ def loading_request(
 
 
 def is_init_script(path: str) -> bool:
-    return f"{path}/".startswith(f"{INIT_SCRIPTS}/")
+    return f"{path}/".startswith((f"{INIT_SCRIPTS}/", f"{_LINUXSERVER_INIT_SCRIPTS}/"))
+
+
+def covers_of_init_scripts(env: Mapping[str, str]) -> Iterator[Mount]:
+    """Yield the mounts that hide the init scripts in the volume of a database's image."""
+    if env.get("MYSQL_DIR") == "/config":
+        yield Mount(type="tmpfs", target=_LINUXSERVER_INIT_SCRIPTS)
 
 
 def with_env(request: ContainerCreate, env: Mapping[str, str]) -> ContainerCreate:

@@ -15,7 +15,12 @@ from agent.backups.databases.database import NOT_READY, Database, Launch
 from agent.backups.databases.detection import DATABASES, data_directories
 from agent.backups.guards import guarded
 from agent.backups.leftovers import RESTORE_LABEL, remove_loader, secrets_directory
-from agent.backups.loading_container import is_init_script, loading_request, with_env
+from agent.backups.loading_container import (
+    covers_of_init_scripts,
+    is_init_script,
+    loading_request,
+    with_env,
+)
 from agent.backups.scripts import (
     ScriptFailed,
     last_lines,
@@ -230,7 +235,7 @@ class TemporaryService:
         if self.bypassed:
             launch = self.database.without_supervisor(launch, data)
             request = replace(request, stop_signal="SIGINT")
-        mounts = request.host_config.mounts
+        mounts = (*request.host_config.mounts, *covers_of_init_scripts(launch.env))
         if self.database.stand_alone:
             launch, scripts = wrappers.wrapped(self.database, launch), self._new_volume()
             wrappers.write_wrappers(self.database, Path(scripts.mountpoint))
