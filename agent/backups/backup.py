@@ -22,9 +22,11 @@ from agent.backups.databases.own_files import OWN_FILES
 from agent.backups.databases.postgres import STANDBY_FILES
 from agent.backups.dump_choice import Dump, VolumeUser
 from agent.backups.files import other_files, snapshots
+from agent.backups.files.instant_copy import InstantCopy
 from agent.backups.files.snapshots import Summary
 from agent.backups.files.sqlite_copies import copy_databases
 from agent.backups.guards import check_room, guarded
+from agent.backups.pauses import paused
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
 from agent.backups.served_directories import Served, databases_in, served_directories
 from agent.backups.sqlite_mounts import file_mounts
@@ -37,7 +39,8 @@ from agent.engine.volume_replacement import (
     running_users,
     staging_directory,
 )
-from shoal.common.backup.restic import Restic
+from shoal.common.backup.restic import Restic, ResticError
+from shoal.common.error_text import printable
 from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
@@ -45,6 +48,7 @@ from shoal.model.volume_jobs import BackedUp, BackupJob
 from shoal.model.volumes.snapshot_content import (
     AFTER_DUMP,
     DOUBT,
+    FILES_DIRECTORY,
     OTHER_FILES,
     PART,
     DumpFormat,
@@ -56,12 +60,12 @@ _FILE_CLOCK_LAG_NS = 50_000_000
 """The kernel stamps files with a coarse clock."""
 _DOUBT_LENGTH = 1000
 _FILES_FOR_DUMP = (
-    "files that were in use took the place of a dump, and may be inconsistent or lack the"
-    " latest changes"
+    "files that were in use took the place of a dump, so the database may be corrupt or not"
+    " start (a copy of one instant failed: {})"
 )
-_SNAPSHOT_FOR_DUMP = (
-    "a snapshot of the files took the place of a dump, and lacks the data that was only in"
-    " memory or in another volume"
+_INSTANT_FOR_DUMP = (
+    "the files of one instant took the place of a dump: the database starts as after a power"
+    " cut, and lacks the data that was only in memory or in another volume"
 )
 
 
@@ -135,17 +139,35 @@ class VolumeBackup:
         self, content: SnapshotContent, dump_error: str, *, is_optional: bool
     ) -> Summary:
         """Save the files in place of a dump that has failed."""
-        self._doubts = [_SNAPSHOT_FOR_DUMP if self._has_snapshots else _FILES_FOR_DUMP]
+        self._doubts = [_INSTANT_FOR_DUMP]
         if is_optional:
             self._doubts.append(dump_error)
         else:
             self._dump_error = dump_error
         try:
+            if not self._has_snapshots and (saved := await self._save_instant_copy(content)):
+                return saved
             return await self._save_files(await self._users(), content)
         except ClusterError as error:
             raise FailedPrecondition(
                 f"{dump_error}; the files were not saved either: {error}"
             ) from error
+
+    async def _save_instant_copy(self, content: SnapshotContent) -> Summary | None:
+        """Return None if no such copy can be made, and give the reason in the first doubt."""
+        self._report("copying the files")
+        try:
+            async with staging_directory(self._engine) as directory:
+                await asyncio.to_thread((copy := directory / FILES_DIRECTORY).mkdir)
+                pause = partial(paused, self._engine, self._writers)
+                await InstantCopy(self._files, copy).make(pause)
+                self._report("saving files")
+                return await snapshots.save_files(self._restic, copy, self._tags(content))
+        except ResticError:
+            raise
+        except (ClusterError, OSError) as error:
+            self._doubts[0] = _FILES_FOR_DUMP.format(printable(str(error)))
+            return None
 
     def _tags(self, content: SnapshotContent) -> dict[str, str]:
         """Return all tags. `instance` gives a new volume of the same name its own history."""

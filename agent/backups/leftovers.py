@@ -5,6 +5,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from agent.backups.pauses import resume_left_over
 from agent.engine.engine import Engine
 from shoal.common.linux import libc
 from shoal.model.errors import NotFound
@@ -31,7 +32,8 @@ async def remove_loader(engine: Engine, restore: str) -> None:
 
 
 async def remove_leftovers(engine: Engine) -> None:
-    """Remove the containers and secrets of an earlier agent's restores."""
+    """Remove the containers and secrets of an earlier agent's restores, and end its pauses."""
+    await resume_left_over(engine)
     labelled = (c.record.config.labels.get(RESTORE_LABEL, "") for c in engine.registry)
     mounted = await asyncio.to_thread(
         lambda: list(engine.run_directory.glob("restore-*-secrets"))

@@ -7,6 +7,7 @@ import pytest
 from tests.e2e import database_engines as engines
 from tests.e2e.database_engines import DatabaseApp
 from tests.e2e.test_exact_copies import app, scheduled
+from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually
 
 __all__ = ["app", "scheduled"]
@@ -15,15 +16,24 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mar
 
 
 @pytest.mark.parametrize(
-    ("engine", "programs"),
-    [(engines.POSTGRES, "pg_dumpall"), (engines.MARIADB, "mysqldump mariadb-dump")],
+    ("engine", "programs", "rows", "flush"),
+    [
+        (engines.POSTGRES, "pg_dumpall", "generate_series(1, 200000) seq", "; CHECKPOINT"),
+        (engines.MARIADB, "mysqldump mariadb-dump", "seq_1_to_200000", ""),
+    ],
     ids=["postgres", "mariadb"],
 )
 def test_files_after_failed_dump_and_last_good_dump_both_restore(
-    app: DatabaseApp, engine: engines.Engine, programs: str
+    app: DatabaseApp, engine: engines.Engine, programs: str, rows: str, flush: str
 ) -> None:
-    app.deploy(engine)
+    """The writes keep reaching the data files, so a copy of one file after another breaks."""
+    write = engine.write.replace(
+        "COMMIT", "UPDATE big SET n = n + 1 WHERE id % 100 = 0; COMMIT"
+    )
+    app.deploy(engine._replace(write=write + flush))
     app.ask(engine.fill)
+    columns = "seq AS id, 0 AS n, repeat(md5(concat(seq)), 6) AS filler"
+    app.ask(f"CREATE TABLE big AS SELECT {columns} FROM {rows}")
     content = app.ask(engine.content)
     app.back_up()
     app.inside(f"for name in {programs}; do ln -sf /bin/false $(command -v $name); done")
@@ -31,12 +41,13 @@ def test_files_after_failed_dump_and_last_good_dump_both_restore(
     before = eventually(lambda: int(app.ask(engine.counters)[0]), bool)
 
     said = app.back_up(status=1)
-    assert re.search("files .* failed .* dump of service db failed.* may be inconsistent", said)
+    assert re.search("files .* failed .* dump of service db failed.* after a power cut", said)
     assert "(files, may be damaged)" in app.shoal("app", "backups", app.name)
     plan = " ".join(app.restore().split())
 
     first, second = map(int, app.ask(engine.counters))
     assert before <= first == second
+    assert app.ask("SELECT sum(n) FROM big") == [str(2000 * first)]
     assert app.ask(engine.content) == content
     (command,) = re.findall("db failed.* last good backup is of .*?`shoal (.*?)`", plan)
     app.shoal(*command.split(), "--yes", "--no-backup")
@@ -57,3 +68,15 @@ def test_postgres_under_another_name_is_dumped_or_else_doubted(app: DatabaseApp)
 
     app.inside("ln -sf /bin/false $(command -v pg_dumpall)")
     assert re.search("files .* damaged .* dump of service db failed", app.back_up(status=1))
+
+
+def test_empty_dump_and_paused_container_fail_with_their_files_saved(app: DatabaseApp) -> None:
+    labels = {"shoal.backup.dump": "true", "shoal.backup.restore": "cat"}
+    app.deploy(engines.SQLITE, deploy={"labels": labels})
+    app.ask(engines.SQLITE.fill)
+    assert re.search("files .* failed .* wrote nothing .* power cut", app.back_up(status=1))
+
+    (container,) = app.cluster.containers_on(HOST, f"{app.name}_db")
+    app.cluster.docker(HOST, "pause", container)
+    assert "a copy of one instant failed" in app.back_up(status=1)
+    app.cluster.docker(HOST, "unpause", container)

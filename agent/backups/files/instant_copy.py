@@ -1,0 +1,117 @@
+"""Copies a volume that is in use so that all its files are of one instant.
+
+A database recovers from such files as after a power cut, but often not from files that were
+read one after another. The writers are paused only while the last changes are copied.
+"""
+
+import asyncio
+import os
+import shutil
+import stat
+import time
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from pathlib import Path
+from subprocess import DEVNULL, PIPE
+
+from agent.backups.databases.detection import below
+from agent.backups.files.other_files import remove
+from agent.backups.files.snapshots import view_of
+from agent.backups.guards import check_room, guarded
+from agent.backups.scripts import last_lines
+from agent.disk.tree_sizes import size_of
+from shoal.common.aio.child_processes import child_process
+from shoal.common.clock import monotonic
+from shoal.common.linux.background_work import Rank, ranked_program
+from shoal.model.errors import FailedPrecondition, ResourceExhausted
+
+PAUSE_SECONDS = 5.0
+_REHEARSALS = 3
+_WRITE_NS = 2 * 10**9
+"""A write stamps its file with a coarse clock, and before its data arrives."""
+_USABLE_SPACE = 0.8
+_COPY = ("cp", "--archive", "--update", "--remove-destination", "--reflink=auto", "-T", "--")
+
+
+class InstantCopy:
+    """One copy of `volume` into the empty directory `target`."""
+
+    def __init__(self, volume: Path, target: Path) -> None:
+        self._volume = volume
+        self._target = target
+        self._since_ns = 0
+
+    async def make(self, paused: Callable[[], AbstractAsyncContextManager[None]]) -> None:
+        """Copy the files, or raise. No pause begins that is likely to reach its limit."""
+        size = await asyncio.to_thread(size_of, self._volume)
+        usage = await asyncio.to_thread(shutil.disk_usage, self._target)
+        if size > usage.free * _USABLE_SPACE:
+            raise ResourceExhausted("the node's disk has no room for a copy of the volume")
+        too_slow = f"it would pause the service for more than {PAUSE_SECONDS:g} s"
+        async with guarded(partial(check_room, self._target, "a copy of the volume")):
+            await self._update(Rank.BACKGROUND)
+            if not await self._catches_up():
+                raise FailedPrecondition(too_slow)
+            try:
+                async with paused(), asyncio.timeout(PAUSE_SECONDS):
+                    failure = await self._update(Rank.URGENT)
+            except TimeoutError as error:
+                raise FailedPrecondition(too_slow) from error
+        if failure:
+            raise FailedPrecondition(failure)
+
+    async def _catches_up(self) -> bool:
+        for _ in range(_REHEARSALS):
+            began = monotonic()
+            await self._update(Rank.URGENT)
+            if monotonic() - began < PAUSE_SECONDS:
+                return True
+        return False
+
+    async def _update(self, rank: Rank) -> str:
+        """Copy what has changed. Return any error: files may vanish until the pause."""
+        began = time.time_ns() - _WRITE_NS
+        await asyncio.to_thread(self._remove_outdated)
+        self._since_ns = began
+        views = (*view_of(self._volume, "ro"), *view_of(self._target, "rw"))
+        async with (
+            ranked_program(rank) as ranked,
+            child_process(
+                *(*ranked.launcher, *views, "/usr/bin/env", *_COPY),
+                *(str(self._volume), str(self._target)),
+                stdin=DEVNULL,
+                stdout=DEVNULL,
+                stderr=PIPE,
+            ) as process,
+        ):
+            _, errors = await process.communicate()
+        if not process.returncode:
+            return ""
+        return last_lines(errors.decode(errors="replace"), {}) or "cp was killed"
+
+    def _remove_outdated(self) -> None:
+        pending = [""]
+        while pending:
+            copies = self._target / (path := pending.pop())
+            try:
+                with below(self._volume, path) as directory:
+                    for copy in list(copies.iterdir()):
+                        if stat.S_ISDIR(copy.lstat().st_mode):
+                            pending.append(os.path.join(path, copy.name))
+                        elif not self._is_current(copy, directory):
+                            copy.unlink()
+            except (FileNotFoundError, NotADirectoryError):
+                remove(copies)
+
+    def _is_current(self, copy: Path, directory: int) -> bool:
+        try:
+            original = os.lstat(copy.name, dir_fd=directory)
+        except FileNotFoundError:
+            return False
+        copied = copy.lstat()
+        is_same = (original.st_size, original.st_mtime_ns) == (
+            copied.st_size,
+            copied.st_mtime_ns,
+        )
+        return is_same and original.st_ctime_ns < self._since_ns

@@ -1,0 +1,50 @@
+"""Pauses the writers of a volume. A file marks each, so that the next agent can resume it."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.engine.lifecycle_checks import check_running
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.model.errors import Conflict, NotFound
+
+_MARK = "paused-for-backup-"
+
+
+@asynccontextmanager
+async def paused(
+    engine: Engine, writers: Callable[[], Sequence[Container]]
+) -> AsyncIterator[None]:
+    """Pause the containers during the block; raise if one of them runs at its end."""
+
+    async def resume(container: str) -> None:
+        await uninterrupted(_resume(engine, container))
+
+    async with AsyncExitStack() as stack:
+        for container in writers():
+            check_running(container)  # a user's own pause must last
+            stack.push_async_callback(resume, container.id)
+            await uninterrupted(_pause(engine, container))
+        yield
+        if any(container.state.status != "paused" for container in writers()):
+            raise Conflict("a container started on the volume meanwhile")
+
+
+async def resume_left_over(engine: Engine) -> None:
+    """Resume the containers that an earlier agent has paused."""
+    for mark in await asyncio.to_thread(lambda: list(engine.run_directory.glob(f"{_MARK}*"))):
+        await _resume(engine, mark.name.removeprefix(_MARK))
+
+
+async def _pause(engine: Engine, container: Container) -> None:
+    await asyncio.to_thread((engine.run_directory / f"{_MARK}{container.id}").touch)
+    await engine.lifecycle.pause(container)
+
+
+async def _resume(engine: Engine, container: str) -> None:
+    with suppress(Conflict, NotFound):  # it was stopped, resumed or removed
+        await engine.lifecycle.unpause(engine.find(container))
+    mark = engine.run_directory / f"{_MARK}{container}"
+    await asyncio.to_thread(mark.unlink, missing_ok=True)
