@@ -1,6 +1,7 @@
 """Turns a dump into the files of a volume, by loading it into a temporary container."""
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -9,6 +10,7 @@ from pathlib import Path
 from agent.backups.databases.database import Database
 from agent.backups.databases.detection import DATABASES, data_directories, directory_of
 from agent.backups.databases.own_files import OWN_FILES, OwnFiles
+from agent.backups.databases.postgres import PATRONI_FILE
 from agent.backups.files import other_files, snapshots
 from agent.backups.scripts import (
     USERS_COMMAND,
@@ -51,6 +53,9 @@ class _OtherFiles:
         self.outer = directory / "restored" / FILES_DIRECTORY
         self.inner = directory / "inner"
 
+    def has(self, name: str) -> bool:
+        return os.path.lexists(self.inner / name)
+
     async def fetch(self) -> None:
         await uninterrupted(asyncio.to_thread(other_files.remove, self._directory))
         self.outer.parent.mkdir(parents=True)
@@ -83,7 +88,7 @@ class DumpLoading:
         self._report = report
         self._is_started = False
         self._is_repair = False
-        self._directory = ""
+        self._directory: str | None = None
         self._bypassed = ""
         self._env: Mapping[str, str] = {}
         self._set_aside: list[str] = []
@@ -97,7 +102,7 @@ class DumpLoading:
         """
         content = await snapshots.content_of(restic, snapshot)
         content = await snapshots.with_latest_other_files(restic, snapshot, content)
-        self._directory = await self._directory_in_use(volume, content.directory)
+        self._directory = await self._directory_in_use(volume)
         attempt = partial(self._attempt, volume, restic, snapshot, content, target)
         notes = (_standby_warning(self._loader.service),) if content.is_standby else ()
         try:
@@ -110,17 +115,17 @@ class DumpLoading:
         await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
         return (*await attempt(), *notes)
 
-    async def _directory_in_use(self, volume: str, saved: str) -> str:
+    async def _directory_in_use(self, volume: str) -> str | None:
         """Return where the volume has its database now, which may differ from the backup."""
         volumes = self._engine.volumes
         if volume not in volumes or volumes.why_closed(volume):
-            return saved
+            return None
         search = partial(data_directories, Path(volumes.get(volume).mountpoint))
         try:
             found = await volumes.on_files(volume, search)
         except OSError:  # a restore also replaces a damaged volume
-            return saved
-        return next((d.path for d in found if d.format is self._kind and d.is_alone), saved)
+            return None
+        return next((d.path for d in found if d.format is self._kind and d.is_alone), None)
 
     async def _attempt(
         self, volume: str, restic: Restic, snapshot: str, content: SnapshotContent, target: Path
@@ -132,6 +137,8 @@ class DumpLoading:
         saved = _OtherFiles(restic, content, own, target.with_name("other-files"))
         self._report("restoring the other files")
         await saved.fetch()
+        if self._directory is None and saved.has(PATRONI_FILE):  # Patroni ignores PGDATA
+            self._directory = content.directory
         archives.exchange(saved.outer, target)
         try:
             if own.loads_with_settings:

@@ -81,7 +81,8 @@ class TemporaryService:
     Attributes:
         database: that of `kind`, or else of the image, once the container has started.
         checks_health: a database has to pass its health check too, within about a minute.
-        directory: where in the volume a server without its supervisor creates a database.
+        directory: where in the volume a server without its supervisor creates a database;
+            None leaves that to the image.
         bypassed: why the server runs without the service's command, if it does. Set it
             beforehand to skip the attempt with that command.
     """
@@ -106,7 +107,7 @@ class TemporaryService:
         self._volumes: list[Volume] = []
         self.database: Database | None = DATABASES.get(kind) if kind else None
         self.checks_health = False
-        self.directory = ""
+        self.directory: str | None = None
         self.bypassed = ""
 
     @asynccontextmanager
@@ -123,7 +124,7 @@ class TemporaryService:
                 async with guarded(partial(self._check_running, container)):
                     await self._wait_until_healthy(container)
                     yield container
-            except (FailedPrecondition, Conflict) as error:
+            except (FailedPrecondition, Conflict, NotFound) as error:
                 await self._wait_if_exiting(container)
                 await self._check_running(container)  # then its log has the cause
                 if container.state.oom_killed:  # one of the server's processes
@@ -186,10 +187,12 @@ class TemporaryService:
         """Return where the container sees the volume's database, or else `directory`."""
         found = await asyncio.to_thread(data_directories, Path(staged.mountpoint))
         paths = (d.path for d in found if DATABASES[d.format] is self.database)
+        if (directory := next(paths, self.directory)) is None:
+            return ""
         mounts, path = request.host_config.mounts, self._loader.path
         options = next(m.volume_options for m in mounts if m.target.rstrip("/") == path)
         subpath = options.subpath if options else ""
-        relative = posixpath.relpath(f"/{next(paths, self.directory)}", f"/{subpath}")
+        relative = posixpath.relpath(f"/{directory}", f"/{subpath}")
         return posixpath.normpath(f"{path}/{relative}")
 
     async def _start(self, volume: str, staged: Volume) -> Container:

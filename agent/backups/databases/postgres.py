@@ -7,6 +7,7 @@ from agent.backups.databases import postgres_extensions
 from agent.backups.databases.database import Database, Launch
 
 STANDBY_FILES = frozenset(("standby.signal", "recovery.conf"))
+PATRONI_FILE = "patroni.dynamic.json"
 _SQL_ERROR = 3
 """The exit status of `psql` after a statement has failed."""
 _ENTRYPOINT = "docker-entrypoint.sh"
@@ -33,7 +34,6 @@ in_each_database() {
             PGDATABASE=$name psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@"
     done
 }
-has_patroni() { [ -e "$data/patroni.dynamic.json" ]; }
 
 sign_in() {
     user=$(setting "$2") password=$(setting "$3")
@@ -64,8 +64,9 @@ connect() {
     fail "$reason"
 }
 """
+_HAS_PATRONI = f'has_patroni() {{ [ -e "$data/{PATRONI_FILE}" ]; }}'
 
-# Neither concerns an upgrade, which builds all indexes again.
+# An upgrade needs no advice: it builds all indexes again, and loads its dump at once.
 _ADVICE = r"""
 advise_on_collations() {
     [ "$(sql -c 'SHOW server_version_num')" -ge 150000 ] || return 0
@@ -238,7 +239,9 @@ def _without_supervisor(launch: Launch, directory: str) -> Launch:
     A supervisor's settings may name an address that the container lacks, and its passwords
     may be in its own files. Nothing outside of the container can connect.
     """
-    env = {**launch.env, "PGDATA": directory}
+    env = dict(launch.env)
+    if directory:
+        env["PGDATA"] = directory
     if user := env.get("PATRONI_SUPERUSER_USERNAME"):
         env |= {"POSTGRES_USER": user, "POSTGRES_USER_FILE": ""}
         env |= {"POSTGRES_DB": "postgres", "POSTGRES_DB_FILE": ""}
@@ -271,7 +274,7 @@ POSTGRES = Database(
     variables=("PG_MAJOR",),
     servers=("postgres", "postmaster"),
     markers=("PG_VERSION",),
-    connect=_CONNECT,
+    connect=_CONNECT + _HAS_PATRONI,
     dump=postgres_extensions.DESCRIBE + _ADVICE + _DUMP,
     load=_BEFORE_LOAD + postgres_extensions.RECREATE + _LOAD,
     repairable_status=_SQL_ERROR,
