@@ -99,13 +99,16 @@ def _has_lock(process: Path, kind: DumpFormat, written: Iterable[str]) -> bool:
 
 
 def _written_files(process: Path) -> dict[str, str]:
-    """Return the directory of each file that a process has open for writing, by file name."""
-    files = {}
+    """Return the directory of each file that a process has open for writing, by file name.
+
+    The topmost one counts: MongoDB has a second lock file in a scratch directory.
+    """
+    files: dict[str, str] = {}
     for link in (process / "fd").iterdir():
         with suppress(OSError):  # it has just been closed
             if link.lstat().st_mode & stat.S_IWUSR:
                 directory, name = posixpath.split(os.readlink(link))
-                files[name] = directory
+                files[name] = min(directory, files.get(name, directory), key=len)
     return files
 
 

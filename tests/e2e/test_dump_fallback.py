@@ -71,7 +71,7 @@ def test_postgres_under_another_name_is_dumped_or_else_doubted(app: DatabaseApp)
 
 
 def test_empty_dump_and_paused_container_fail_with_their_files_saved(app: DatabaseApp) -> None:
-    labels = {"shoal.backup.dump": "true", "shoal.backup.restore": "cat"}
+    labels = {"shoal.backup.dump": "exit 0", "shoal.backup.restore": "cat"}
     app.deploy(engines.SQLITE, deploy={"labels": labels})
     app.ask(engines.SQLITE.fill)
     assert re.search("files .* failed .* wrote nothing .* power cut", app.back_up(status=1))

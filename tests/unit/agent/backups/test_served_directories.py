@@ -51,3 +51,11 @@ def test_only_a_change_of_its_own_files_shows_that_a_database_was_written(tmp_pa
     (table := tmp_path / "base/1").touch()
     assert was_written(tmp_path, database, table.stat().st_ctime_ns)
     assert not was_written(tmp_path, database, table.stat().st_ctime_ns + 10**9)
+
+
+def test_scratch_engine_of_mongodb_is_not_its_data_directory(tmp_path: Path) -> None:
+    (scratch := tmp_path / "_tmp/spilldb").mkdir(parents=True)
+    for directory in (tmp_path, scratch):
+        (directory / "WiredTiger").touch()
+    with (tmp_path / "WiredTiger.lock").open("w"), (scratch / "WiredTiger.lock").open("w"):
+        assert [found.path for found in served_directories([os.getpid()])] == [str(tmp_path)]
