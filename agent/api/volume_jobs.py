@@ -9,6 +9,7 @@ from aiohttp import web
 
 from agent.api.heartbeats import heartbeats
 from agent.backups.jobs import VolumeJobs
+from agent.backups.server_start import Delay
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
@@ -32,14 +33,16 @@ class _Events:
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
         self._step = "starting"
+        self._is_delayed = False
         self.changed = asyncio.Event()
 
     def report(self, step: str) -> None:
-        self._step = step
+        self._step = str(step)
+        self._is_delayed |= isinstance(step, Delay)
         self.changed.set()
 
     def event(self) -> JobEvent:
-        return JobEvent(step=str(self._step))
+        return JobEvent(step=self._step, is_delayed=self._is_delayed)
 
 
 class VolumeJobHandlers:

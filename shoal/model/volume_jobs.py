@@ -133,9 +133,14 @@ class Tested(FullJSON, frozen=True, kw_only=True):
 
 
 class JobEvent(FullJSON, frozen=True, kw_only=True):
-    """What a job does now, repeated as a heartbeat; or its result or error."""
+    """What a job does now, repeated as a heartbeat; or its result or error.
+
+    Attributes:
+        is_delayed: this step or an earlier one has explained an unusual wait.
+    """
 
     step: str = ""
+    is_delayed: bool = False
     error: str = ""
     backed_up: BackedUp | None = None
     staged: Staged | None = None

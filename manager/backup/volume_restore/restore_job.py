@@ -299,6 +299,7 @@ class RestoreJob:
                 snapshot.id,
                 snapshot.tags,
                 labels=labels,
+                show=self._step,
             )
         )
         await self._warn(staged.warnings)

@@ -127,6 +127,7 @@ class NodeJobs:
         tags: Mapping[str, str],
         *,
         labels: Mapping[str, str],
+        show: Show | None = None,
     ) -> AsyncIterator[StagedRestore]:
         """Restore a snapshot beside a volume, whose services may keep running meanwhile.
 
@@ -140,6 +141,7 @@ class NodeJobs:
             snapshot: the snapshot's full ID.
             tags: the snapshot's tags.
             labels: for the volume, if it has to be created.
+            show: gets the node's steps, once it has reported an unusual wait.
         """
         content, loader = SnapshotContent.of(tags), None
         if content.format is not None:
@@ -154,7 +156,7 @@ class NodeJobs:
                     format=content.format,
                     loader=loader,
                 )
-                result = await self._run(request, node, shoal_routes.JOB_STAGE, job)
+                result = await self._run(request, node, shoal_routes.JOB_STAGE, job, show)
             if result.staged is None:
                 raise Unavailable(f"node {self._name(node)} reported no restored files")
             client = agent_client(self._agents, node)
@@ -259,7 +261,8 @@ class NodeJobs:
                 raise FailedPrecondition(event.error)
             if event.backed_up or event.staged or event.tested:
                 return event
-            if show is not None and event.step != shown:
+            is_wanted = event.is_delayed or route is not shoal_routes.JOB_STAGE
+            if show is not None and is_wanted and event.step != shown:
                 shown = event.step
                 await show(shown[:1].upper() + shown[1:])
         raise Unavailable(f"node {self._name(node)} ended the job without a result")

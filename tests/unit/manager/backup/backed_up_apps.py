@@ -221,8 +221,8 @@ class Disks:
         return self.tested
 
     @asynccontextmanager
-    async def stage_restore(self, node, volume, repository, snapshot, _tags, *, labels):
-        del labels
+    async def stage_restore(self, node, volume, repository, snapshot, _tags, *, labels, show):
+        del labels, show
 
         async def swap() -> None:
             assert not users_of(self._manager.memory, (volume,), node)
