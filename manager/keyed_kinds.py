@@ -62,7 +62,7 @@ from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
-from shoal.model.image_checks import AppImageChecks, DailyImageCheck
+from shoal.model.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -182,6 +182,7 @@ KINDS = (
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppImageChecks, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppFurtherTags, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(ScheduledUpdates, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolledBackImages, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),

@@ -155,7 +155,7 @@ class Puller:
         """Return the names of all tagged images of a repository."""
         reference = parse_reference(name)
         async with self.open(reference, auth) as pull:
-            found = [tag for tag in await pull.repository.tags() if not is_attachment(tag)]
+            found = await pull.repository.tags(lambda tag: not is_attachment(tag))
         if not found:
             raise NotFound(f"{reference.familiar} has no tags at its registry")
         return [f"{reference.name}:{tag}" for tag in found]

@@ -19,7 +19,7 @@ from shoal.common.clock import Clock, monotonic
 from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN, DEFAULT_TAG, Reference
 from shoal.model.formats.registry_auth import RegistryAuth
-from shoal.model.formats.version_tags import newer_versions
+from shoal.model.formats.version_tags import is_version, newer_versions
 
 CACHE_SECONDS = 600.0
 _SHORT_WAIT, _DEFAULT_PAUSE, _MAX_PAUSE = 5.0, 60.0, 24 * 3600.0
@@ -66,11 +66,11 @@ class TagLookups:
             # A mirror may list only the tags that it has cached.
             direct = replace(self._settings, mirrors=())
             async with self._open(name, auth, direct, LIST_SECONDS) as repository:
-                listed = self._remember(key, await repository.tags())
+                listed = self._remember(key, await repository.tags(is_version))
         found = {}
         for tag in listed.tags.intersection(tags):
-            in_major, newest = await asyncio.to_thread(newer_versions, tag, listed.tags)
-            found[tag] = NewerTags(in_major=in_major, newest=newest, listed_at=listed.listed_at)
+            newer = await asyncio.to_thread(newer_versions, tag, listed.tags)
+            found[tag] = NewerTags(**newer._asdict(), listed_at=listed.listed_at)
         return found
 
     def _remember(self, key: _NameAndLogin, tags: Collection[str]) -> _TagList:

@@ -59,7 +59,7 @@ from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
-from shoal.model.image_checks import AppImageChecks
+from shoal.model.image_checks import AppFurtherTags, AppImageChecks
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
@@ -114,7 +114,8 @@ class Description(NamedTuple):
 _NOT_LOGGED = (
     *(AppPlacement, PortAddresses, DataWork, VersionBackups),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale, ServiceUptime),
-    *(AppImageChecks, AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
+    *(AppImageChecks, AppFurtherTags),
+    *(AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),

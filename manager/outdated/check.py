@@ -18,9 +18,9 @@ from manager.store.tables import tables_of
 from manager.view import View
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of
-from shoal.model.image_checks import AppImageChecks, ImageCheck
+from shoal.model.image_checks import AppFurtherTags, AppImageChecks, CheckResult
 
-Checks = Mapping[str, Mapping[str, ImageCheck]]
+Checks = Mapping[str, Mapping[str, CheckResult]]
 """By app, and then by service."""
 
 
@@ -32,7 +32,7 @@ async def check_apps(
     images = await asyncio.to_thread(lambda: list(_images(view, operations.sealer, apps)))
     wanted = (lookup for *_, lookup in images if lookup)
     found = await look_up(TagQueries(ask, operations.me), wanted, fresh=fresh)
-    checks: dict[str, dict[str, ImageCheck]] = {app: {} for app in apps}
+    checks: dict[str, dict[str, CheckResult]] = {app: {} for app in apps}
     for app, service, known, lookup in images:
         check = found[lookup] if lookup else replace(known, is_skipped=True)
         checks[app][service] = replace(check, note=check.note or known.note)
@@ -41,14 +41,17 @@ async def check_apps(
 
 def saving(view: View, checks: Checks, now: datetime) -> Iterator[Change]:
     """Yield the changes that store the checks of those apps that still exist."""
-    for app, services in checks.items():
+    for app, results in checks.items():
         if view.services_of_app(app):
+            services = {name: result.check for name, result in results.items()}
+            further = {name: result.further for name, result in results.items()}
             yield from edit(view, AppImageChecks, app, None, checked_at=now, services=services)
+            yield from edit(view, AppFurtherTags, app, None, checked_at=now, services=further)
 
 
 def _images(
     view: View, sealer: Sealer, apps: Sequence[str]
-) -> Iterator[tuple[str, str, ImageCheck, Lookup | None]]:
+) -> Iterator[tuple[str, str, CheckResult, Lookup | None]]:
     """Yield app, service, what is known without a registry, and what to ask it."""
     for app in apps:
         tags = followed_tags(view, sealer, app)
@@ -60,4 +63,4 @@ def _images(
                 names = sorted(other for other in tags if tags[other].tag == followed.tag)
                 sharing = list(filter(None, map(view.service_named, names)))
                 lookup = Lookup(image, login_of(view, sealer, sharing))
-            yield app, name, ImageCheck(image=image, note=str(followed.fixed or "")), lookup
+            yield app, name, CheckResult(image=image, note=str(followed.fixed or "")), lookup

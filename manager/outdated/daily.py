@@ -72,7 +72,7 @@ class DailyCheck:
 
 def _findings(image: ImageStatus) -> set[str]:
     moved_to = image.registry_digest if image.tag_moved else ""
-    facts = moved_to, image.newest_in_major, image.newest, "unknown" if image.error else ""
+    facts = moved_to, *image.newer_tags, "unknown" if image.error else ""
     texts = (f"{image.app}/{image.service} {fact}" for fact in facts if fact)
     return {hashlib.sha256(text.encode()).hexdigest()[:_ID_LENGTH] for text in texts}
 

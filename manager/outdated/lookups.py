@@ -6,15 +6,16 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from manager.agents.tag_lookups import TagQueries
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
+from shoal.model.api.tag_lookups import NewerTags
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.version_tags import is_version
-from shoal.model.image_checks import ImageCheck
+from shoal.model.image_checks import CheckResult, FurtherTags
 
 T = TypeVar("T")
 
@@ -38,7 +39,7 @@ class Lookup(NamedTuple):
 
 async def look_up(
     queries: TagQueries, wanted: Iterable[Lookup], *, fresh: bool
-) -> dict[Lookup, ImageCheck]:
+) -> dict[Lookup, CheckResult]:
     """Return a result for each lookup; that of a failed one has an `error`."""
     registries = defaultdict[str, _Registry](lambda: _Registry(queries, fresh=fresh))
     groups = defaultdict[tuple[str, str, str], list[Lookup]](list)
@@ -49,6 +50,18 @@ async def look_up(
         registries[domain].check(name, lookups) for (domain, name, _), lookups in groups.items()
     )
     return {lookup: check for result in results for lookup, check in result.items()}
+
+
+def _with_newer(check: CheckResult, newer: NewerTags) -> CheckResult:
+    return replace(
+        check,
+        in_major=newer.in_major,
+        newest=newer.newest,
+        listed_at=newer.listed_at,
+        further=FurtherTags(
+            in_next_major=newer.in_next_major, other_variant=newer.other_variant
+        ),
+    )
 
 
 class _Registry:
@@ -63,7 +76,7 @@ class _Registry:
 
     async def check(
         self, repository: str, lookups: Sequence[Lookup]
-    ) -> dict[Lookup, ImageCheck]:
+    ) -> dict[Lookup, CheckResult]:
         """Check images of one repository, which have the same login."""
         found = {lookup: await self._digest(lookup) for lookup in lookups}
         tags = {
@@ -83,12 +96,12 @@ class _Registry:
         for lookup, tag in tags.items():
             check, newer = found[lookup], listed.get(tag)
             found[lookup] = (
-                replace(check, **asdict(newer)) if newer else replace(check, error=failure)
+                _with_newer(check, newer) if newer else replace(check, error=failure)
             )
         return found
 
-    async def _digest(self, lookup: Lookup) -> ImageCheck:
-        check = ImageCheck(image=lookup.image)
+    async def _digest(self, lookup: Lookup) -> CheckResult:
+        check = CheckResult(image=lookup.image)
         try:
             tag = await self._ask(partial(self._queries.present, *lookup))
         except ClusterError as error:

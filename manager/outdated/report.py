@@ -10,7 +10,7 @@ from manager.view import View, is_review_app
 from shoal.model.api.outdated import ImageState, ImageStatus
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
-from shoal.model.image_checks import AppImageChecks, ImageCheck
+from shoal.model.image_checks import AppFurtherTags, AppImageChecks, FurtherTags, ImageCheck
 
 _NOT_CHECKED = "not checked yet"
 _REJECTED = "the new digest failed or was rolled back before"
@@ -30,24 +30,36 @@ def image_statuses(view: View, apps: Iterable[str]) -> Iterator[ImageStatus]:
             image = image_of(spec)
             known = _still_true(stored.services.get(name), image) if stored else None
             check = known or ImageCheck(image=image, error=_NOT_CHECKED)
+            further = (
+                _further_tags(view, app, stored, name) if stored and known else FurtherTags()
+            )
             tag, _, digest = image.partition("@")
             is_rejected = check.has_moved and f"{tag}@{check.present}" in rejected
             yield ImageStatus(
                 app=app,
                 service=short_name(spec),
                 image=tag,
-                state=_state(check),
+                state=_state(check, further),
                 digest=digest,
                 registry_digest=check.present,
                 tag_moved=check.has_moved,
                 newest_in_major=check.in_major,
+                newest_in_next_major=further.in_next_major,
                 newest=check.newest,
+                other_variant=further.other_variant,
                 note="; ".join(filter(None, (_REJECTED * is_rejected, check.note))),
                 rejected=is_rejected,
                 error=check.error,
                 checked_at=stored.checked_at if stored and known else None,
                 tags_listed_at=check.listed_at,
             )
+
+
+def _further_tags(view: View, app: str, checks: AppImageChecks, service: str) -> FurtherTags:
+    record = view.keyed(AppFurtherTags, app)
+    if record is None or record.checked_at != checks.checked_at:  # 0.5 made the last check
+        return FurtherTags()
+    return record.services.get(service, FurtherTags())
 
 
 def _still_true(check: ImageCheck | None, image: str) -> ImageCheck | None:
@@ -61,9 +73,9 @@ def _still_true(check: ImageCheck | None, image: str) -> ImageCheck | None:
     return replace(check, has_moved=False) if is_updated else None
 
 
-def _state(check: ImageCheck) -> ImageState:
+def _state(check: ImageCheck, further: FurtherTags) -> ImageState:
     if check.is_skipped:
         return ImageState.SKIPPED
-    if check.has_moved or check.newest:
+    if check.has_moved or check.newest or further.other_variant:
         return ImageState.OUTDATED
     return ImageState.UNKNOWN if check.error else ImageState.CURRENT

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 
-from msgspec import Struct, field
+from msgspec import Struct, convert, field
 
 from shoal.model.objects import KeyedObject
 
@@ -39,6 +39,32 @@ class AppImageChecks(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     checked_at: datetime
     services: Mapping[str, ImageCheck] = field(default_factory=dict)
+
+
+class FurtherTags(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """The `NewerVersions` for which an `ImageCheck` has no fields."""
+
+    in_next_major: str = ""
+    other_variant: str = ""
+
+
+class CheckResult(ImageCheck, frozen=True, kw_only=True, gc=False):
+    """Both stored parts of a check."""
+
+    further: FurtherTags = FurtherTags()
+
+    @property
+    def check(self) -> ImageCheck:
+        return convert(self, ImageCheck, from_attributes=True)
+
+
+class AppFurtherTags(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Completes the `AppImageChecks` that has the same `checked_at`."""
+
+    table = "image-check-tags"
+
+    checked_at: datetime
+    services: Mapping[str, FurtherTags] = field(default_factory=dict)
 
 
 class DailyImageCheck(KeyedObject, frozen=True, kw_only=True, gc=False):

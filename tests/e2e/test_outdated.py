@@ -37,6 +37,9 @@ def test_moved_tag_and_newer_versions_are_reported_without_a_pull(tmp_path):
         apps.deploy("wiki", **images)
         web = apps.outdated("wiki", "--last")["wiki/web"]
         assert (web["TagMoved"], web["NewestInMajor"]) == (False, "1.5-alpine")
+        apps.publish("demo/web:2", "web:1.6", "web:14.3-alpine")
+        available = "1.5-alpine, 2.0-alpine, 14.3-alpine, 1.6 (another variant)"
+        assert available in apps.shoal("outdated", "--no-cache")
 
 
 @pytest.mark.release

@@ -176,30 +176,34 @@ class Repository:
                 )
             yield response
 
-    async def tags(self) -> list[str]:
-        """Return all tags, in the registry's order. Never returns a part of the list."""
+    async def tags(self, is_wanted: Callable[[str], bool] = bool) -> list[str]:
+        """Return the wanted tags, in the registry's order. Never returns a part of them."""
         path, found = f"{self._path}/tags/list", None
         try:
-            found = await self._tag_pages(f"{path}?n={_PAGE_SIZE}")
+            found = await self._tag_pages(f"{path}?n={_PAGE_SIZE}", is_wanted)
         except RegistryError as error:
             if error.status != HTTPStatus.BAD_REQUEST:  # it may allow only smaller pages
                 raise
-        if found is None and (found := await self._tag_pages(path)) is None:
+        if found is None and (found := await self._tag_pages(path, is_wanted)) is None:
             raise InvalidArgument("the list of tags is incomplete: its pages repeat")
         return found
 
-    async def _tag_pages(self, path: str | URL) -> list[str] | None:
-        """Return the tags of all pages; None if the registry repeats a page."""
+    async def _tag_pages(
+        self, path: str | URL, is_wanted: Callable[[str], bool]
+    ) -> list[str] | None:
+        """Return the wanted tags of all pages; None if the registry repeats a page."""
         found: dict[str, None] = {}
+        page_ends: set[int] = set()
         for _ in range(_MAX_PAGES):
             response, content = await self._send(Request(path=path))
             try:
                 page = msgspec.json.decode(content, type=_Tags).tags or ()
             except (msgspec.MsgspecError, UnicodeDecodeError) as error:
                 raise InvalidArgument(f"invalid list of tags: {error}") from error
-            if page and found.keys() >= set(page):
+            if page and hash(page[-1]) in page_ends:
                 return None
-            found |= dict.fromkeys(page)
+            page_ends.update(map(hash, page[-1:]))  # a registry's "tag" may be of any length
+            found |= dict.fromkeys(filter(is_wanted, page))
             if len(found) > MAX_TAGS:
                 break
             if following := _NEXT_PAGE.search(",".join(response.headers.getall("Link", ()))):

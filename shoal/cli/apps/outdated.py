@@ -94,7 +94,7 @@ def _print_images(images: Sequence[ImageStatus], *, with_times: bool) -> None:
         )
     elif any(image.tag_moved and not image.note for image in images):
         print("To deploy a new digest, run `shoal update APP`.")
-    if any(image.newest for image in images):
+    if any(image.newer_tags for image in images):
         print("To use a newer version, change the tag in the Compose file and deploy.")
 
 

@@ -35,7 +35,9 @@ class ImageStatus(FullJSON, frozen=True, kw_only=True):
     registry_digest: str
     tag_moved: bool
     newest_in_major: str
+    newest_in_next_major: str = ""
     newest: str
+    other_variant: str = ""
     note: str
     error: str
     checked_at: datetime | None
@@ -43,10 +45,15 @@ class ImageStatus(FullJSON, frozen=True, kw_only=True):
     rejected: bool = False
 
     @property
+    def newer_tags(self) -> list[str]:
+        variant = self.other_variant and f"{self.other_variant} (another variant)"
+        found = self.newest_in_major, self.newest_in_next_major, self.newest, variant
+        return list(filter(None, dict.fromkeys(found)))
+
+    @property
     def updates(self) -> str:
         """What is available, such as `new digest, 16.4, 17.0`."""
-        found = ("new digest" if self.tag_moved else "", self.newest_in_major, self.newest)
-        return ", ".join(filter(None, dict.fromkeys(found)))
+        return ", ".join(["new digest"] * self.tag_moved + self.newer_tags)
 
 
 class OutdatedReport(FullJSON, frozen=True, kw_only=True):

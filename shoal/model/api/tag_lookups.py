@@ -4,7 +4,7 @@ from datetime import datetime
 
 from shoal.model.formats.json_names import FullJSON
 
-DIGEST_SECONDS, LIST_SECONDS = 20.0, 120.0
+DIGEST_SECONDS, LIST_SECONDS = 20.0, 200.0
 """How long a registry may take for a tag's digest, and for all pages of a tag list."""
 
 
@@ -22,8 +22,10 @@ class PresentTag(FullJSON, frozen=True, kw_only=True):
 
 
 class NewerTags(FullJSON, frozen=True, kw_only=True):
-    """The newest versions after a tag; empty if there are none."""
+    """The `NewerVersions` of a tag, and the time of the list that has them."""
 
     in_major: str
+    in_next_major: str = ""
     newest: str
+    other_variant: str = ""
     listed_at: datetime

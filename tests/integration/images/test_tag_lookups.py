@@ -131,6 +131,14 @@ async def test_endless_list_is_incomplete(lab, monkeypatch):
         await lab.newest()
 
 
+async def test_tags_of_commits_do_not_count_against_the_limit(lab, monkeypatch):
+    monkeypatch.setattr(repository, "MAX_TAGS", 3)
+    for number in range(5):
+        lab.put(f"commit-{number:040x}-cuda", NEW)
+        lab.put(f"pr-{number}", NEW)
+    assert await lab.newest() == "2.0"
+
+
 @pytest.mark.parametrize("quirk", ["no link", "ignores last", "refuses n"])
 async def test_list_is_complete_without_link_headers(lab, quirk):
     def answer(request):

@@ -29,7 +29,51 @@ from shoal.model.formats.version_tags import is_version, newer_versions
     ],
 )
 def test_only_tags_of_the_same_shape_are_newer(tag, others, in_major, newest):
-    assert newer_versions(tag, [tag, *others.split()]) == (in_major, newest)
+    newer = newer_versions(tag, [tag, *others.split()])
+    assert (newer.in_major, newer.newest) == (in_major, newest)
+
+
+@pytest.mark.parametrize(
+    ("tag", "others", "in_next_major", "newest"),
+    [
+        ("4.6.7", "5.0.4 5.1.2 14.3.9 20.04.1", "5.1.2", "14.3.9"),
+        ("5.1.2", "4.6.7 20.04.1", "", ""),
+        ("22.10", "23.04 24.04", "23.04", "24.04"),
+        ("29-fpm", "30-fpm 31-fpm 32", "30-fpm", "31-fpm"),
+        ("5.7", "8.0 8.4 9.5", "8.4", "9.5"),
+        ("2.14-pg16", "3.0-pg16 3.0-pg17", "3.0-pg16", "3.0-pg17"),
+        ("20250101", "20250203 20250304", "", "20250304"),
+    ],
+)
+def test_highest_version_does_not_hide_the_next_major(tag, others, in_next_major, newest):
+    newer = newer_versions(tag, [tag, *others.split()])
+    assert (newer.in_next_major, newer.newest) == (in_next_major, newest)
+
+
+@pytest.mark.parametrize(
+    ("tag", "others", "expected"),
+    [
+        ("16.9-bullseye", "16.11 16.11-alpine 16.11-bookworm 16.11-trixie", "16.11-bookworm"),
+        ("16.8-bullseye", "16.9-bullseye 17.5-bullseye 16.11-trixie", "16.11-trixie"),
+        ("16.9-bullseye", "16.11-bullseye 16.11-bookworm 16.11", ""),
+        ("17-bullseye", "17-bookworm 18-bookworm", "18-bookworm"),
+        ("16-bullseye", "17-bullseye 17-bookworm", ""),
+        ("8.1.2-fpm-buster", "8.1.9-bookworm 8.1.9-fpm-bookworm", "8.1.9-fpm-bookworm"),
+        ("20.1-buster-slim", "20.9-bookworm 20.9-bookworm-slim", "20.9-bookworm-slim"),
+        ("10.6.4-focal", "10.6.9-jammy 10.6.9-bookworm", "10.6.9-jammy"),
+        ("1.23-alpine", "1.24 1.25-nightly 1.26-rc1", "1.24"),
+        ("16.9-bookworm", "16.11-bullseye 16.11-alpine", ""),
+        ("5.1.2-libtorrentv1", "5.1.2 14.3.9", ""),
+        ("1.4", "1.5-alpine 1.5-nightly", ""),
+        ("2024-05-01", "2024-06 2025-01", ""),
+    ],
+)
+def test_variant_without_further_releases_names_another_variant(tag, others, expected):
+    assert newer_versions(tag, [tag, *others.split()]).other_variant == expected
+
+
+def test_overlong_tag_of_a_registry_is_skipped():
+    assert newer_versions("1", ["2", "9" * 5000]).newest == "2"
 
 
 @pytest.mark.parametrize(
@@ -38,4 +82,4 @@ def test_only_tags_of_the_same_shape_are_newer(tag, others, in_major, newest):
 )
 def test_names_and_commit_hashes_are_not_versions(tag):
     assert not is_version(tag)
-    assert newer_versions(tag, ["9.9", "pr-13", "7654321"]) == ("", "")
+    assert not any(newer_versions(tag, ["9.9", "pr-13", "7654321"]))

@@ -16,7 +16,9 @@ export interface ImageStatus {
   RegistryDigest: string;
   TagMoved: boolean;
   NewestInMajor: string;
+  NewestInNextMajor: string;
   Newest: string;
+  OtherVariant: string;
   Note: string;
   Error: string;
   CheckedAt: string | null;

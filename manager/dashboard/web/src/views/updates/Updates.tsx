@@ -26,8 +26,10 @@ const TONES = { outdated: "warn", unknown: "bad", "up to date": "good", skipped:
 const nameOf = ({ App, Service }: ImageStatus) => `${App}/${Service}`;
 const rankOf = ({ State }: ImageStatus) => Object.keys(TONES).indexOf(State);
 
-function Available({ TagMoved, NewestInMajor, Newest, State, Note, Error }: ImageStatus) {
-  const updates = new Set([TagMoved && "new digest", NewestInMajor, Newest].filter(Boolean));
+function Available({ TagMoved, State, Note, Error, ...tags }: ImageStatus) {
+  const variant = tags.OtherVariant && `${tags.OtherVariant} (another variant)`;
+  const newer = [tags.NewestInMajor, tags.NewestInNextMajor, tags.Newest, variant];
+  const updates = new Set([TagMoved && "new digest", ...newer].filter(Boolean));
   const remark = Error || ((TagMoved || State === "skipped") && Note);
   return (
     <>
