@@ -64,6 +64,8 @@ def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
         node_jobs=NodeJobs(m.memory, m.env.agents, m.sealer),
         node_volumes=NodeVolumes(m.env.agents),
         checks=m.checks,
+        operations=m.operations,
+        ask_agent=m.env.ask_agent,
     )
     return VolumeBackups(tools, c.jobs).reconcile
 

@@ -91,6 +91,7 @@ from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restarts import NodeRestart
+from shoal.model.restore_checks import RestoreCheck
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
@@ -202,6 +203,7 @@ KINDS = (
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewServices, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(RestoreCheck, Owner.APP, Lifetime.OWNER, affects_plans=False),
     Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),
     Kind(ComposeFiles, Owner.SERVICE, Lifetime.OWNER, prefix=service_owner("")),
     Kind(ServiceStop, Owner.SERVICE, Lifetime.OWNER),

@@ -65,6 +65,8 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
         is_here = bool(claims) or volume in (*report.local, *report.other)
         if node.id == primary if primary is not None else is_here:
             late = list(_late(view, volume, node.id, claims))
+            tasks = (*late, *users_of(view, (volume,), node.id))
+            services = {t.service_id for t in tasks if t.wanted and t.job_iteration is None}
             yield VolumePlace(
                 node_id=node.id,
                 hostname=node.name,
@@ -77,6 +79,7 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
                 is_outdated=(node.id, volume) in outdated,
                 is_down=is_lost(node),
                 anonymous=_anonymous_volumes(view, claims),
+                services=tuple(sorted(services)),
             )
 
 

@@ -26,6 +26,7 @@ from agent.engine.volume_replacement import (
     staging_directory,
 )
 from agent.images.store import ImageStore
+from agent.volumes.postgres_versions import postgres_versions
 from agent.volumes.records import check_volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
@@ -89,11 +90,16 @@ class VolumeJobs:
             if self._engine.volumes.is_replicated(job.volume):
                 report("copying the files to both nodes")
             files = directory / FILES_DIRECTORY
+            versions: dict[str, str] = {}
+            try:
+                versions = await asyncio.to_thread(postgres_versions, files, "")
+            except OSError as error:
+                warnings += (f"the backup of volume {job.volume} was not checked: {error}",)
             async with (
                 replacement(self._engine, job.volume, files, job.labels) as replace,
                 self._offered(replace) as name,
             ):
-                yield Staged(id=name, warnings=warnings)
+                yield Staged(id=name, warnings=warnings, postgres_versions=versions)
 
     @asynccontextmanager
     async def stage_switch(self, job: SwitchJob, report: Report) -> AsyncIterator[Staged]:

@@ -13,6 +13,7 @@ from manager.backup import restore_tests, take_over
 from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore import restore_plan, restore_requests, rights
+from manager.backup.volume_restore.clients import plan_clients
 from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
@@ -168,7 +169,9 @@ class VolumeBackupHandlers:
         await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)
         if not request.skip_backup:
             await self._check_present_data_can_be_saved(request, planned.volumes)
-        return planned
+        checks, ask = self._operations.checks, self._backend.ask_agent
+        clients = await plan_clients(self._memory, app, planned.volumes, checks, ask)
+        return replace(planned, clients=clients)
 
     async def _check_present_data_can_be_saved(
         self, request: RestoreRequest, volumes: Sequence[RestoredVolume]
@@ -190,7 +193,10 @@ class VolumeBackupHandlers:
     async def restore_status(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         restore = self._memory.keyed(AppRestore, call.parts["app"])
-        return call.json(restore_requests.restore_status(restore) if restore else None)
+        if restore is None:
+            return call.json(None)
+        check = restore_requests.check_of(self._memory, restore)
+        return call.json(restore_requests.restore_status(restore, check))
 
     @handles(shoal_routes.APP_RESTORE_CANCEL)
     async def cancel(self, call: Call) -> web.StreamResponse:

@@ -82,6 +82,7 @@ from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.recreation import Recreation, RecreationProgress
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
+from shoal.model.restore_checks import RestoreCheck
 from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.spec_differences import differing_fields
@@ -121,7 +122,7 @@ _NOT_LOGGED = (
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
-    *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
+    *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
     *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers, FirstStarts),
 )

@@ -109,10 +109,16 @@ class BackedUp(FullJSON, frozen=True, kw_only=True):
 
 
 class Staged(FullJSON, frozen=True, kw_only=True):
-    """A complete copy beside its volume. `compared`: what an upgrade found in both."""
+    """A complete copy beside its volume.
+
+    Attributes:
+        compared: what an upgrade found in both.
+        postgres_versions: the major versions of a snapshot's data directories, by path.
+    """
 
     id: str
     compared: str = ""
+    postgres_versions: Mapping[str, str] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
 
 

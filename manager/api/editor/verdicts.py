@@ -11,9 +11,11 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.check_events import send_check
+from manager.apps.rollout.response_check import silent_services
 from manager.apps.rollout.slow_starts import SlowStartWatch
+from manager.apps.rollout.wording import failure_of
 from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import cause_of, look_at, new_watch
+from manager.apps.specs.service_watch import cause_of, look_at, new_watch, without_paused_update
 from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
@@ -36,6 +38,7 @@ from shoal.model.apps.warnings import warning_notices
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Trouble
 from shoal.model.validate.ingress import check_ingress
 
 _LOOK_SECONDS, _REST_SECONDS = 0.5, 0.05
@@ -85,8 +88,9 @@ class VerdictHandlers:
     async def verify_service(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         service, timeout = find_service(self._view, call.parts["id"]), timeout_of(call)
+        check = self._check_restored if call.flag("restored") else self._check_service
         stream = await call.stream("application/json")
-        work = partial(self._check_service, service, timeout)
+        work = partial(check, service, timeout)
         await send_check(stream.json, self._verdict_of(service), work)
         return stream.response
 
@@ -107,7 +111,7 @@ class VerdictHandlers:
         if trouble:
             display.update(Progress(kind="service", name=name, state="Error", failed=True))
             failures: tuple[ServiceFailure, ...] = (
-                ServiceFailure(service=name, message=trouble),
+                ServiceFailure(service=name, message=trouble.message),
             )
             summary = f"the update of {name} has failed"
         else:
@@ -119,8 +123,26 @@ class VerdictHandlers:
             return replace(verdict, succeeded=False, summary=summary, failures=failures)
         return verdict
 
-    async def _await_rollout(self, wanted: Service, timeout: int, display: Display) -> str:
-        """Wait for the rollout of this spec; return why it failed, or ""."""
+    async def _check_restored(
+        self, service: Service, timeout: int, display: Display
+    ) -> Verdict:
+        """Judge a service whose volume was replaced, and leave the ingress as it is."""
+        name = service.spec.name
+        if trouble := await self._await_rollout(service, timeout, display, has_new_data=True):
+            failures = [failure_of(name, trouble, "")]
+        else:
+            failures = await silent_services(self._backend.operations, (service,))
+        return replace(
+            self._verdict_of(service),
+            succeeded=not failures,
+            summary=f"{name} {'does not work' if failures else 'works'} on the restored data",
+            failures=tuple(replace(failure, service=name) for failure in failures),
+        )
+
+    async def _await_rollout(
+        self, wanted: Service, timeout: int, display: Display, *, has_new_data: bool = False
+    ) -> Trouble | None:
+        """Wait for the rollout of this spec; return why it failed, if it has."""
         view, clock = self._view, self._backend.clock
         watch, limit = new_watch(view, wanted, clock.now()), timedelta(seconds=timeout)
         slow_starts = SlowStartWatch(view)
@@ -130,8 +152,11 @@ class VerdictHandlers:
                 service = find_service(view, wanted.id)
                 if service.spec_version != wanted.spec_version:
                     if update_state(service) not in ROLLBACK_STATES:
-                        return "it was changed by another update in the meantime"
-                    return f"{cause_of(view, service, watch).message}; it was rolled back"
+                        return Trouble("it was changed by another update in the meantime")
+                    return Trouble(
+                        f"{cause_of(view, service, watch).message}; it was rolled back"
+                    )
+                service = without_paused_update(service) if has_new_data else service
                 alarm = Alarm(view, clock.now())
                 waiting = waiting_of(view, service)
                 watch, tasks, is_settled = look_at(
@@ -140,11 +165,11 @@ class VerdictHandlers:
                 if is_settled:
                     for notice in warning_notices(waiting_warnings(view, service, waiting)):
                         display.note(notice)
-                    return ""
+                    return None
                 if watch.trouble is not None:
-                    return watch.trouble.message
+                    return watch.trouble
                 if overdue := slow_starts.overdue(service, timeout, alarm.now):
-                    return f"{overdue.message}. {overdue.outcome}"
+                    return Trouble(f"{overdue.message}. {overdue.outcome}")
                 count = f"{tasks.ready}/{tasks.replicas}"
                 display.update(
                     Progress(

@@ -184,6 +184,21 @@ class ResponseCheck(LocalCluster):
         return replace(rollout, services=steps, result=result)
 
 
+async def silent_services(
+    operations: Operations, services: Iterable[Service]
+) -> list[ServiceFailure]:
+    """Check services outside of a rollout. The ingress stays as it is, and may excuse them."""
+    view = operations.memory
+    statuses = [
+        service_status(view, service, readiness_of(view, service), operations.me)
+        for service in services
+        if not _excuse(view, service)
+    ]
+    cluster = LocalCluster(operations)
+    failures = await await_answers(cluster, statuses, _Transcript(), DEFAULT_SECONDS, {})
+    return [replace(failure, outcome="") for failure in failures]  # their ports are unchanged
+
+
 def _lacks_traefik(view: View) -> bool:
     status = ingress_status(view)
     return status.on and not any(host.state == "running" for host in status.hosts)

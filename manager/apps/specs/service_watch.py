@@ -147,6 +147,11 @@ def look_at(  # noqa: PLR0913 - the last three are keywords, for deploys only
     return Look(replace(watch, trouble=trouble), tasks, is_settled=False)
 
 
+def without_paused_update(service: Service) -> Service:
+    """Return the service to watch after a restore: its update has failed on other data."""
+    return replace(service, update_status=None) if update_state(service) in PAUSED else service
+
+
 def blaming(view: View, task: Task, message: str = "") -> Trouble:
     """Return the trouble that a task shows. It outlasts the task."""
     is_placed = task.status.state > TaskState.PENDING

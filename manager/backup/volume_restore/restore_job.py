@@ -17,13 +17,15 @@ from msgspec.structs import replace
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore.app_swap import AppSwap
 from manager.backup.volume_restore.cautions import cautions
+from manager.backup.volume_restore.data_check import DataCheck, StagedFiles
 from manager.backup.volume_restore.failures import awaiting, cancelling, ending
 from manager.backup.volume_restore.holds import RestoreHolds
 from manager.backup.volume_restore.replication import asks_for_copies, is_labelled, replicate
 from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
+from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.rights import check_unprivileged
-from manager.backup.volume_restore.start_obstacles import missing_images
 from manager.backup.volume_restore.switch_job import Switches
+from manager.backup.volume_restore.verdict import RestoreVerdict
 from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
@@ -38,7 +40,6 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store.keyed_changes import put
 from manager.view import is_stopped, primary_of
-from manager.volume_moves import places_of
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.data_work import ROLLBACK_RUN, KeptSnapshot
@@ -52,10 +53,6 @@ from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
-_START_WAIT = timedelta(minutes=2)
-_IMAGE_WAIT = timedelta(seconds=30)
-"""A second attempt may find the image, as after a registry's hiccup."""
-_LONGEST_START = timedelta(minutes=30)
 _REPORT_SECONDS = 60.0
 _MAX_STEPS = 200
 
@@ -69,6 +66,7 @@ class RestoreJob:
         self._restore = restore
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
         self._empty: list[RestoredVolume] = []
+        self._staged_files: dict[RestoredVolume, StagedFiles] = {}
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
         is_of_rollback = restore.run.startswith(ROLLBACK_RUN)
         self._swap = AppSwap(tools, restore.app, restore.run) if is_of_rollback else None
@@ -87,7 +85,7 @@ class RestoreJob:
                 if warning := await replicate(self._tools, volume, labels):
                     await self._warn((warning,))
             await self._warn(cautions(self._view, self._restore.volumes))
-            await self._wait_for_services()
+            await self._judge()
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error = failure_text(failure).rstrip(".")
             error += "" if self._swap else f". {aftermath(self._restore)}"
@@ -186,7 +184,8 @@ class RestoreJob:
         if restore.has_stopped or undeployed(view, restore.pending):
             await RestoreHolds(self._tools, restore, restore.pending).acquire()
         while pending := self._restore.pending:
-            waiting = undeployed(view, pending)
+            # A rollback loads dumps with the specs of its rollout.
+            waiting = [] if self._swap else undeployed(view, pending)
             if ready := [volume for volume in pending if volume not in waiting]:
                 await self._write(state=RestoreState.RUNNING)
                 await self._replace(ready)
@@ -199,6 +198,7 @@ class RestoreJob:
         await self._switches.check()
         async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
             staged = [await self._stage(stack, source, volume) for volume in volumes]
+            await self._check_data(volumes)
             await self._check_still_wanted(volumes)
             if self._swap is not None:
                 await self._swap.stop_services()
@@ -302,8 +302,21 @@ class RestoreJob:
                 show=self._step,
             )
         )
+        is_undo = snapshot.tags.get("reason") == BEFORE_RESTORE
+        self._staged_files[volume] = StagedFiles(
+            staged.postgres_versions, snapshot.time if is_undo else None
+        )
         await self._warn(staged.warnings)
         return staged
+
+    async def _check_data(self, volumes: Sequence[RestoredVolume]) -> None:
+        """A rollback brings the images of its data, and a swap that has begun must end."""
+        if self._swap is None and not self._restore.has_begun_swapping:
+            stored = check_of(self._view, self._restore)
+            check = DataCheck(self._tools, {v: self._staged_files[v] for v in volumes})
+            await self._warn(
+                await check.run(is_skipped=bool(stored and stored.skip_data_check))
+            )
 
     async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
         """Refuse if a lost node is back with newer data, or a volume's use has changed."""
@@ -385,39 +398,17 @@ class RestoreJob:
             record = replace(record, origin=origin, is_restored=True, ended_at=now)
             yield put(self._view, replace(record, error="", failures=0, is_paused=False))
 
-    async def _wait_for_services(self) -> None:
-        if not (names := self._services(self._restore.volumes)):
-            if not self._view.services_of_app(self._restore.app):
-                await self._wait_for_reports(self._restore.volumes)
-            return
-        await self._step(f"Starting {first_names(names, 10)}")
-        began, lacking_since = self._tools.clock.now(), None
-        while True:
-            await asyncio.sleep(0.5)  # the stopped tasks' replacements come a moment later
-            late = [
-                place
-                for volume in self._restore.volumes
-                for place in places_of(self._view, volume.volume)
-                if place.node_id == volume.node_id and place.waiting
-            ]
-            if not late:
-                return
-            now = self._tools.clock.now()
-            if missing := await self._report_missing_images():
-                lacking_since = lacking_since or now
-                if now - lacking_since > _IMAGE_WAIT and not late[0].is_starting:
-                    raise FailedPrecondition(missing[0])
-            limit = _LONGEST_START if late[0].is_starting else _START_WAIT
-            if now - began > limit:
-                raise Unavailable(f"a service does not start: {late[0].waiting[0]}")
-
-    async def _report_missing_images(self) -> list[str]:
-        restore = self._restore
-        missing = list(missing_images(self._view, restore.volumes, restore.created_at))
-        await self._warn(
-            text for text in missing if Why.WARNING(detail=text).text not in restore.steps
-        )
-        return missing
+    async def _judge(self) -> None:
+        if names := self._services(self._restore.volumes):
+            await self._step(f"Starting {first_names(names, 10)}")
+        elif not self._view.services_of_app(self._restore.app):
+            await self._wait_for_reports(self._restore.volumes)
+        try:
+            await RestoreVerdict(self._tools, self._restore, self._step, self._warn).run()
+        except FailedPrecondition as error:
+            if self._swap is not None:  # another app's service must not keep this one stopped
+                await self._swap.warn((str(error),))
+            raise
 
 
 def _place(volume: RestoredVolume) -> tuple[NodeID, str, str]:

@@ -7,6 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.backup.volume_restore.cautions import about_doubts, cautions
+from manager.backup.volume_restore.clients import Clients
 from manager.backup.volume_restore.start_obstacles import missing_images
 from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
@@ -36,11 +37,15 @@ _Pair = tuple[Saved, AppVolume]
 
 
 class Restoration(Struct, frozen=True):
-    """The volumes of a restore, and sentences about what it leaves out or may not fit."""
+    """The volumes of a restore, and sentences about what it leaves out or may not fit.
+
+    `clients` is None if the restore is part of a command that deploys the app.
+    """
 
     volumes: tuple[RestoredVolume, ...]
     omissions: tuple[str, ...]
     cautions: tuple[str, ...] = ()
+    clients: Clients | None = None
 
 
 def check_request(request: RestoreRequest) -> None:
@@ -213,6 +218,7 @@ def describe(
         )
     if services:
         effects.append(f"these services stop meanwhile: {first_names(services, 10)}")
+    effects += restoration.clients.effects if restoration.clients else ()
     if not will_deploy and (waiting := undeployed(view, volumes)):
         names = first_names([volume.volume for volume in waiting], 10)
         effects.append(f"the restore waits for the first deploy, to load a dump into {names}")
@@ -261,8 +267,11 @@ def effect_on(view: View, volume: RestoredVolume, now: datetime) -> str:
 
 def aftermath(restore: AppRestore) -> str:
     """Say what a restore that ends early has changed."""
+    undo = app_command("restore", restore.app, ("--backup", restore.undo))
     if not restore.pending:
-        return "The data is restored."
+        hint = " (add --from, unless the cluster has a schedule)" if restore.destination else ""
+        way_back = f" To return to the replaced data{hint}: `{undo}`" if restore.undo else ""
+        return f"The data is restored.{way_back}"
     if not restore.has_begun_swapping and len(restore.pending) == len(restore.volumes):
         return "No volume was changed."
     if not restore.has_begun_swapping:
@@ -271,6 +280,5 @@ def aftermath(restore: AppRestore) -> str:
         return f"Restored: {first_names(done, 10)}. Not changed: {first_names(pending, 10)}."
     advice = "run the restore again"
     if restore.undo:
-        undo = app_command("restore", restore.app, ("--backup", restore.undo))
         advice += f", or return to the earlier data: {undo}"
     return f"Some volumes may be restored, and others not: {advice}"

@@ -24,6 +24,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.data_work import Stage
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.restore_checks import RestoreCheck
 from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume
@@ -33,6 +34,11 @@ def check_idle(view: View, app: str) -> None:
     check_no_swap(view, app)
     if (restore := view.keyed(AppRestore, app)) is not None:
         restore.check_ended()
+
+
+def check_of(view: View, restore: AppRestore) -> RestoreCheck | None:
+    check = view.keyed(RestoreCheck, restore.app)
+    return check if check is not None and check.run == restore.run else None
 
 
 def new_restore(
@@ -72,6 +78,15 @@ def start_restore(
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
     changes = (put(view, restore), *requesting(view, restore, request))
+    if restoration.clients is not None:
+        check = RestoreCheck(
+            id=RestoreCheck.id_for(app),
+            created_at=now,
+            run=restore.run,
+            skip_data_check=request.skip_data_check,
+            clients=restoration.clients.names,
+        )
+        changes += (put(view, check),)
     return Group(changes, "restore requested"), restore_status(restore)
 
 
@@ -130,7 +145,7 @@ def start_empty(view: View, app: str) -> Group:
     return Group((Delete(record),), "its services start with empty volumes")
 
 
-def restore_status(restore: AppRestore) -> RestoreStatus:
+def restore_status(restore: AppRestore, check: RestoreCheck | None = None) -> RestoreStatus:
     return RestoreStatus(
         id=restore.run,
         app=restore.app,
@@ -140,4 +155,5 @@ def restore_status(restore: AppRestore) -> RestoreStatus:
         error=restore.error,
         undo=restore.undo,
         has_replaced_data=not restore.pending,
+        failures=check.failures if check is not None and restore.error else (),
     )

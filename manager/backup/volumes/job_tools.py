@@ -6,9 +6,11 @@ from typing import TypeVar
 import structlog
 from msgspec import Struct
 
+from manager.agents.node_queries import AskAgent
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
+from manager.control.operations import Operations
 from manager.control.store_writer import WriteChecks
 from manager.store.commit import Commit
 from manager.store.memory import Memory
@@ -34,6 +36,8 @@ class JobTools(Struct, frozen=True, kw_only=True):
     node_jobs: NodeJobs
     node_volumes: NodeVolumes
     checks: WriteChecks
+    operations: Operations
+    ask_agent: AskAgent
 
     @property
     def cluster_id(self) -> str:

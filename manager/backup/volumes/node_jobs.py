@@ -59,6 +59,7 @@ class StagedRestore:
         self._id = staged.id
         self.warnings = staged.warnings
         self.compared = staged.compared
+        self.postgres_versions = staged.postgres_versions
 
     async def swap(self) -> None:
         """Replace the volume's files in one step; no running container may mount it.

@@ -91,7 +91,7 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         sys.stdout.flush()
         return 0
     for failure in verdict.failures:
-        await _print_failure(rollout.client, failure, verdict)
+        await print_failure(rollout.client, failure, verdict)
     say(f"\n{verdict.summary}")
     _print_status(verdict.status)
     return 1
@@ -132,7 +132,7 @@ async def _print_current_state(rollout: RolloutClient) -> None:
         say(f"The current state is unknown: see shoal ps {rollout.app}")
 
 
-async def _print_failure(client: Client, failure: ServiceFailure, verdict: Verdict) -> None:
+async def print_failure(client: Client, failure: ServiceFailure, verdict: Verdict) -> None:
     """Print a failure with its log. The service's own log is not that of a failed canary."""
     status = verdict.status
     is_canary = any(

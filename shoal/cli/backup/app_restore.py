@@ -65,6 +65,7 @@ def add_commands(commands: Subcommands) -> None:
         ("--deploy", "also deploy the app from its backup: images, files, variables, secrets"),
         ("--lost", "only volumes whose node is down or removed"),
         ("--no-backup", "delete the present data without backing it up first"),
+        ("--skip-data-check", "restore files even if PostgreSQL would not open them"),
         ("--dry-run", "show what would be restored"),
     ):
         parser.add_argument(flag, action="store_true", help=text)
@@ -136,6 +137,7 @@ def _run(arguments: argparse.Namespace) -> int:
         backup=arguments.backup or "",
         volumes=tuple(arguments.volumes),
         lost=arguments.lost,
+        skip_data_check=arguments.skip_data_check,
         node=arguments.node,
         skip_backup=arguments.no_backup,
         source=source,
@@ -155,6 +157,10 @@ def _check_deploy_flags(arguments: argparse.Namespace) -> None:
     elif arguments.volumes:
         raise InvalidArgument(
             "--deploy restores all volumes: leave some out with --skip-volume"
+        )
+    elif arguments.skip_data_check:
+        raise InvalidArgument(
+            "--deploy brings the backup's images: leave out --skip-data-check"
         )
     elif arguments.lost or arguments.cancel or arguments.start_empty:
         raise InvalidArgument("--deploy cannot be used with --lost, --cancel or --start-empty")

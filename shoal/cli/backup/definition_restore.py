@@ -79,6 +79,8 @@ async def restore_with_definition(client: Client, arguments: argparse.Namespace)
             f" another backup, run `shoal rm {app}` and repeat this command; that deletes what"
             " the app has written since."
         )
+        if status is not None:
+            print_undo(status, arguments.place)
         return 1
     if status is not None:
         status = await _finished(client, status)

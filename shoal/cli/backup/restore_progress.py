@@ -4,17 +4,22 @@ import argparse
 from collections.abc import Sequence
 from datetime import datetime
 
+from shoal.cli.apps.display import say
+from shoal.cli.apps.report import print_failure
+from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
+from shoal.cli.client.waiting import answer_within
 from shoal.cli.confirmation import confirm_plan
 from shoal.common.error_text import printable
+from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
     RestoreState,
     RestoreStatus,
     app_command,
 )
-from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition
 from shoal.model.formats.wording import utc_text
 from shoal.model.stored_causes import Why, parse_cause
 
@@ -46,14 +51,19 @@ async def follow_restore(
     rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
     follower.hint = f"The restore goes on{rest}. To end it: {cancel}"
     while True:
-        for step in status.steps[shown:]:
-            if not (will_deploy and parse_cause(step).kind is Why.WAITS_FOR_DEPLOY):
-                print(printable(step), flush=True)
+        _print_steps(status.steps[shown:], will_deploy=will_deploy)
+        if len(status.steps) > shown:
             follower.note_progress()
         shown = len(status.steps)
         if status.state is not RestoreState.RUNNING:
             return status
         status = await next_status(client, status, follower)
+
+
+def _print_steps(steps: Sequence[str], *, will_deploy: bool) -> None:
+    for step in steps:
+        if not (will_deploy and parse_cause(step).kind is Why.WAITS_FOR_DEPLOY):
+            print(printable(step), flush=True)
 
 
 async def poll_restore(
@@ -70,10 +80,27 @@ async def next_status(
     follower.remind(f"Still restoring {before.app}")
     status = await poll_restore(client, before, follower)
     if status.state is RestoreState.FAILED:
+        _print_steps(status.steps[len(before.steps) :], will_deploy=True)
+        await _print_failures(client, status)
         is_cancelled = parse_cause(status.error).kind is Why.RESTORE_CANCELLED
         hint = "" if is_cancelled else " `shoal status` shows what to do next."
         raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")
     return status
+
+
+async def _print_failures(client: Client, restore: RestoreStatus) -> None:
+    """Print the failed services' last output, which is read with the user's own rights."""
+    if not restore.failures:
+        return
+    try:
+        async with answer_within(client.url):
+            status = await app_status(client, restore.app)
+    except ClusterError as error:
+        say(f"Cannot read the logs of {restore.app}: {error}")
+        return
+    verdict = Verdict(succeeded=False, changed=True, summary=restore.error, status=status)
+    for failure in restore.failures:
+        await print_failure(client, failure, verdict)
 
 
 def print_undo(status: RestoreStatus, place: str | None) -> None:

@@ -21,6 +21,7 @@ from shoal.cli.backup.host_volume import (
     services_stopped,
     wait_for_reboots,
 )
+from shoal.cli.backup.restored_services import judge_services
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
@@ -170,6 +171,8 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     used = [place for place in places if place.is_claimed]
     if used and all(place.node_id != volume.node for place in used):
         print(f"Its services keep using the volume of that name on {used[0].hostname}.")
+    for place in (place for place in places if place.node_id == volume.node):
+        await judge_services(client, place.services)
     await volume.wait_for_services()
     await volume.run_hook(arguments.after, arguments.hook_user)
     return 0

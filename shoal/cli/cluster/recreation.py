@@ -174,7 +174,8 @@ class RecreatedApps:
         self._remarks += (
             step for step in status.steps if parse_cause(step).kind is Why.WARNING
         )
-        if status.state is RestoreState.FAILED:
+        # A service may have failed without a held one. All are judged once they have started.
+        if status.state is RestoreState.FAILED and not status.has_replaced_data:
             raise FailedPrecondition(status.error)
 
     async def _replicate(self, volume: str) -> None:

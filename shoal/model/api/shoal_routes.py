@@ -192,7 +192,7 @@ SERVICE_VERIFY = Route(
     feature="editor",
     scope=Scope.SERVICE,
 )
-"""Verify the update."""
+"""Verify the update; with `restored=1`, the start on a restored volume."""
 SERVICE_RISKS = Route(
     "GET",
     "/shoal/v1/services/{id}/risks",

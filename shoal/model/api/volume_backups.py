@@ -25,6 +25,7 @@ from datetime import datetime
 from enum import StrEnum
 from shlex import join
 
+from shoal.model.api.apps import ServiceFailure
 from shoal.model.api.repositories import Retention
 from shoal.model.backup import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
@@ -206,6 +207,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
         lost: only those whose node is down or removed.
         node: where to put volumes that have no node, or whose node is down or removed.
         skip_backup: do not back up the present data first.
+        skip_data_check: also restore files that a service's PostgreSQL would not open.
         snapshots: those of the confirmed plan, so that no newer backup takes their place.
     """
 
@@ -216,6 +218,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
     lost: bool = False
     node: str = ""
     skip_backup: bool = False
+    skip_data_check: bool = False
     snapshots: tuple[str, ...] = ()
     source: BackupSource | None = None
 
@@ -262,6 +265,7 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
         steps: a sentence for each step so far; the list only grows.
         undo: the ID of the backup that holds the replaced data, if there was any.
         has_replaced_data: all volumes have the backup's data, so their services can start.
+        failures: the services that do not work on the restored data.
     """
 
     id: str
@@ -272,6 +276,7 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
     error: str = ""
     undo: str = ""
     has_replaced_data: bool = False
+    failures: tuple[ServiceFailure, ...] = ()
 
 
 def is_same_volume(text: str, app: str, name: str) -> bool:

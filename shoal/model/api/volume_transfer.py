@@ -38,7 +38,8 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     """A node that has a volume. `waiting` explains why its tasks are not running yet.
 
     `is_starting`: the tasks are only pulling images or waiting for health checks. `anonymous`:
-    the anonymous volumes that its services keep on this node.
+    the anonymous volumes that its services keep on this node. `services`: the IDs of those
+    that should keep running on it.
     """
 
     node_id: str
@@ -49,6 +50,7 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     is_outdated: bool = False
     is_down: bool = False
     anonymous: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
 
 
 class RestoreTarget(FullJSON, frozen=True, kw_only=True):

@@ -134,6 +134,8 @@ class LastingWorld(World):
             node_jobs=self.disks,
             node_volumes=self.disks,
             checks=m.checks,
+            operations=m.operations,
+            ask_agent=m.env.ask_agent,
         )
         return VolumeBackups(tools, context.jobs).reconcile
 

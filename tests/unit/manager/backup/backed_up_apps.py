@@ -136,6 +136,7 @@ class Disks:
         self.warnings: dict[str, tuple[str, ...]] = {}
         self.tested = Tested(checked="1 file")
         self.tests: list[str] = []
+        self.postgres_versions: dict[str, dict[str, str]] = {}  # by content
         self.testing: list[str] = []
         self.test_seconds = JOB_SECONDS
 
@@ -230,7 +231,11 @@ class Disks:
             await self.put(node, volume, repository.saved[snapshot][1])
 
         await self._work(volume)
-        yield SimpleNamespace(swap=swap, warnings=self.warnings.get(volume, ()))
+        yield SimpleNamespace(
+            swap=swap,
+            postgres_versions=self.postgres_versions.get(repository.saved[snapshot][1], {}),
+            warnings=self.warnings.get(volume, ()),
+        )
 
 
 class BackedUpApps:
@@ -256,6 +261,8 @@ class BackedUpApps:
                 node_jobs=self.disks,
                 node_volumes=self.disks,
                 checks=manager.checks,
+                operations=manager.operations,
+                ask_agent=self.cluster.answer,
             )
             return VolumeBackups(tools, context.jobs).reconcile
 

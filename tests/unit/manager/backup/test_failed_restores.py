@@ -181,7 +181,7 @@ async def test_restore_and_its_plan_name_the_image_that_a_service_lacks(apps) ->
     await asyncio.sleep(MINUTE)
     error = (await apps.restored(when=bool)).error
     assert reason in error
-    assert error.endswith("The data is restored.")
+    assert "The data is restored. To return to the replaced data: `shoal app restore" in error
     assert reason in (await apps.call(apps.handlers.plan, RestoreRequest())).effects[-1]
     apps.cluster.start_fault = lambda _: None
     assert not (await apps.restore()).error

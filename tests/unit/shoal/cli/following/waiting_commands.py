@@ -274,7 +274,9 @@ BACKUPS = [
 
 
 def _places(node: str) -> tuple[list[VolumePlace], ...]:
-    waiting = VolumePlace(node_id=node, hostname=node, is_claimed=True, waiting=("web",))
+    waiting = VolumePlace(
+        node_id=node, hostname=node, is_claimed=True, waiting=("web",), services=("s",)
+    )
     return *[[waiting]] * 4, [replace(waiting, waiting=())]
 
 
@@ -284,6 +286,7 @@ def _held(node: str) -> dict[Route, object]:
         api.VOLUME_STATUS: VolumeUse(exists=True),
         api.VOLUME_PLACES: _places(node),
         api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
+        api.SERVICE_VERIFY: ROLLOUT,
         api.HOLD_CREATE: hold,
         api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
         **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),

@@ -43,6 +43,7 @@ export interface RestoreRequest {
   Lost: boolean;
   Node: string;
   SkipBackup: boolean;
+  SkipDataCheck: boolean;
   Snapshots: string[];
   Source: BackupSource | null;
 }
@@ -75,6 +76,18 @@ export interface RestoreStatus {
   Error: string;
   Undo: string;
   HasReplacedData: boolean;
+  Failures: ServiceFailure[];
+}
+
+export interface ServiceFailure {
+  Service: string;
+  Message: string;
+  TaskID?: string;
+  TaskName?: string;
+  Node?: string;
+  RolledBack?: boolean;
+  Outcome?: string;
+  LogLines?: string[];
 }
 
 export interface VolumeBackupStatus {

@@ -1,0 +1,169 @@
+"""Chooses the services that restart after a restore, because they use a restored service.
+
+A client may have cached later data, and MongoDB's drivers refuse a primary of an earlier term.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from shlex import join
+from typing import NamedTuple
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.plan.container_data import restart_risks
+from manager.backup.volumes.volume_users import services_using
+from manager.control.store_writer import WriteChecks
+from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.lifecycle.one_shots import is_certain_member
+from manager.lifecycle.waiting_replicas import has_present_task
+from manager.orchestration.orchestrator.readiness import (
+    PAUSED,
+    finished_run,
+    readiness_of,
+    update_state,
+)
+from manager.view import View, is_stopped
+from shoal.common.aio.concurrent import run_all
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.member_settings import (
+    Setting,
+    config_setting,
+    host_names,
+    mentions_in,
+    settings_of,
+)
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import is_job
+from shoal.model.errors import Unavailable
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import ConfigID
+from shoal.model.objects import Service
+from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_backups import RestoredVolume
+
+_NAMED = 10
+
+
+class Clients(NamedTuple):
+    """The full names of the services that restart, and the plan's sentences about them."""
+
+    names: tuple[str, ...] = ()
+    effects: tuple[str, ...] = ()
+
+
+def used_services(view: View, app: str) -> dict[str, list[str]]:
+    """Return the services that each service of an app uses, directly or not.
+
+    Signs are `depends_on`, a shared namespace, and a name in a variable, command or config.
+    """
+    specs = {service.spec.name: service.spec for service in view.services_of_app(app)}
+    stored = stored_dependencies(view, app)
+    declared = {n: {*stored.get(n, ()), *owner_names(spec)} for n, spec in specs.items()}
+    hosts = defaultdict[str, list[str]](list)
+    for name, spec in specs.items():
+        for host in host_names(spec):
+            hosts[host].append(name)
+    settings = {name: _settings(view, spec) for name, spec in specs.items()}
+    named = {
+        setting: {mention.service for mention in mentions_in(setting, hosts)}
+        for setting in set[Setting]().union(*settings.values())
+    }
+    servers = set[str]().union(*declared.values(), *named.values())
+    direct = {
+        name: declared[name].union(
+            other
+            for setting in own
+            for other in named[setting]
+            if name not in all_dependencies(declared, other)
+            # Through a shared `env_file`, a cache and a database name each other.
+            if not (name in servers and setting in settings[other])
+        )
+        for name, own in settings.items()
+    }
+    return {name: all_dependencies(direct, name) for name in specs}
+
+
+def _settings(view: View, spec: ServiceSpec) -> set[Setting]:
+    container = spec.task_template.container_spec
+    configs = {
+        reference.config_name: config_setting(config.data)
+        for reference in (container.configs if container else ())
+        if (config := view.config(ConfigID(reference.config_id)))
+    }
+    return set(settings_of(spec, configs))
+
+
+def should_run(view: View, service: Service) -> bool:
+    """Whether a service is neither stopped nor one that runs once, such as a seed."""
+    if is_job(service.spec) or is_temporary(service.spec.labels):
+        return False
+    return not (is_stopped(view, service) or finished_run(view, service))
+
+
+async def plan_clients(
+    view: View, app: str, volumes: Sequence[RestoredVolume], checks: WriteChecks, ask: AskAgent
+) -> Clients:
+    """Return what the caller's restore does with the services that mount none of `volumes`."""
+    users = [service for v in volumes for service in services_using(view, v.volume)]
+    restored, used = {service.spec.name for service in users}, used_services(view, app)
+    others = [
+        service
+        for service in sorted(view.services_of_app(app), key=lambda s: s.spec.name)
+        if service.spec.name not in restored and should_run(view, service)
+    ]
+    clients = [s for s in others if not restored.isdisjoint(used[s.spec.name])]
+    stopped = {service.spec.name for service in users if is_stopped(view, service)}
+    reasons = await run_all(
+        _why_spared(view, s, stopped.intersection(used[s.spec.name]), checks, ask)
+        for s in clients
+    )
+    spared = [(service, why) for service, why in zip(clients, reasons, strict=True) if why]
+    names = tuple(s.spec.name for s, why in zip(clients, reasons, strict=True) if not why)
+    needed = {other for name in (*restored, *names) for other in used.get(name, ())}
+    unknown = [s.spec.name for s in others if s not in clients and s.spec.name not in needed]
+    return Clients(names, tuple(_effects(app, names, spared, unknown)))
+
+
+async def _why_spared(
+    view: View, service: Service, stopped: set[str], checks: WriteChecks, ask: AskAgent
+) -> str:
+    """Return why a client is not restarted, or "". `stopped` are services that it uses."""
+    if stopped:
+        return f"{min(stopped)} is stopped"
+    if is_certain_member(view, service):
+        return "it is the member of a cluster"
+    if update_state(service) in PAUSED:
+        return "its update is paused"
+    if readiness_of(view, service).running and not has_present_task(view, service):
+        return "its node takes no new tasks"
+    ending = (service, *view.sidecars_of(service.spec.name)) if caller_is_limited() else ()
+    try:
+        if any([await checks.privileges(other.spec) for other in ending]):
+            return "only an admin may restart a privileged service"
+    except Unavailable:  # a lost node is a usual reason for a restore
+        return "a node cannot tell whether it is privileged"
+    if await restart_risks(view, (service,), ask):
+        return "a restart loses the data outside its volumes"
+    return ""
+
+
+def _effects(
+    app: str,
+    names: Sequence[str],
+    spared: Iterable[tuple[Service, str]],
+    unknown: Sequence[str],
+) -> Iterator[str]:
+    if names:
+        yield f"these dependent services restart afterwards: {first_names(names, _NAMED)}"
+    for service, why in spared:
+        command = join(("shoal", "app", "restart", f"{app}/{short_name(service.spec)}"))
+        yield (
+            f"service {service.spec.name} depends on a restored service, but is not restarted:"
+            f" {why}. It may not work until `{command}`"
+        )
+    if unknown:
+        yield (
+            "these services keep running, so restart them if they use a restored one:"
+            f" {first_names(unknown, _NAMED)}"
+        )

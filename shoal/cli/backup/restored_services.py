@@ -1,0 +1,45 @@
+"""Has the manager judge the services of a volume after `shoal volume restore`."""
+
+from collections.abc import Iterable
+from contextlib import aclosing
+from functools import partial
+
+from shoal.cli.apps.display import say
+from shoal.cli.apps.report import print_failure
+from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.cli.client.json_lines import json_lines
+from shoal.model.api.apps import DeployEvent, Verdict
+from shoal.model.api.shoal_routes import SERVICE_VERIFY
+from shoal.model.errors import FailedPrecondition, Unavailable
+
+
+async def judge_services(client: Client, services: Iterable[str]) -> None:
+    """Raise unless the services with these IDs work, by the verdict of a deploy."""
+    follower = Follower("shoal status")
+    follower.hint = (
+        "The volume is restored, and its services keep starting: see `shoal status`."
+    )
+    for service in services:
+        verdict = await follower.repeat(partial(_verdict, client, service, follower))
+        for failure in verdict.failures:
+            await print_failure(client, failure, verdict)
+        if not verdict.succeeded:
+            raise FailedPrecondition(
+                f"{verdict.summary}: restore another archive, or deploy an image that fits it"
+            )
+
+
+async def _verdict(client: Client, service: str, follower: Follower) -> Verdict:
+    path = SERVICE_VERIFY.path(id=service)
+    async with (
+        client.stream("POST", path, query={"restored": "1"}) as chunks,
+        aclosing(json_lines(chunks, DeployEvent)) as events,
+    ):
+        async for event in events:
+            if event.verdict is not None:
+                return event.verdict
+            if event.notice:
+                say(event.notice)
+            follower.remind("Still waiting for the volume's services")
+    raise Unavailable("the connection to the manager was lost")

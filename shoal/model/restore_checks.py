@@ -1,0 +1,24 @@
+"""What a restore checks, and what it has found. An `AppRestore` can get no new field."""
+
+from shoal.model.api.apps import ServiceFailure
+from shoal.model.objects import KeyedObject
+
+
+class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Belongs to the `AppRestore` with the same key and `run`.
+
+    A restore has none if it is part of a command that deploys the app, and judges it itself.
+
+    Attributes:
+        skip_data_check: files that a database would not open are only a warning.
+        clients: the full names of the services that restart after the restored ones.
+        started: the services that the restore has restarted, which a new leader only judges.
+        failures: the services that do not work on the restored data.
+    """
+
+    table = "restore-check"
+    run: str
+    skip_data_check: bool = False
+    clients: tuple[str, ...] = ()
+    started: tuple[str, ...] = ()
+    failures: tuple[ServiceFailure, ...] = ()

@@ -1,0 +1,47 @@
+"""Restores of files that real PostgreSQL cannot open: the refusal, the verdict, the advice."""
+
+import re
+
+import pytest
+
+from tests.e2e.backup_client import shoal
+from tests.e2e.test_data_upgrade import WRITE, WRITES, node, shop
+from tests.e2e.upgraded_database import UPGRADE
+
+__all__ = ["node", "shop"]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
+
+RESTORE = ("app", "restore", "shop", "--yes")
+
+
+def test_files_from_before_an_upgrade_come_back_only_by_the_advised_steps(shop, tmp_path):
+    content, archive = shop.create(17), str(tmp_path / "old.backup")
+    shop.shoal("app", "stop", "shop")
+    schedule = ("backup", "schedule", "@yearly", "--volumes", "shop")
+    shoal(shop.cluster, "m1", *schedule, "--to", str(tmp_path / "backups"))
+    shoal(shop.cluster, "m1", "volume", "backup", "shop_data", archive)
+    shop.shoal("app", "start", "shop")
+    shop.declare(18)
+    shop.shoal(*UPGRADE, "--no-backup")
+    shop.sql(WRITE)
+
+    refusal = shop.shoal(*RESTORE, status=1)
+    assert "the files of PostgreSQL 17" in refusal
+    assert "Stopping" not in refusal
+
+    failure = shop.shoal(*RESTORE, "--skip-data-check", status=1)
+    assert "The data is restored" in failure
+    assert "\n  | " in failure
+    shop.shoal(*re.search("`shoal (app restore .*?)`", failure)[1].split(), "--yes")
+    assert shop.sql(WRITES) == "1"
+
+    shop.shoal("app", "stop", "shop")
+    shop.shoal(*RESTORE, "--skip-data-check")
+    shop.declare(17)
+    shop.shoal("deploy")
+    shop.declare(18)
+    shop.shoal(*UPGRADE)
+    assert (shop.major, shop.content, shop.sql(WRITES)) == (18, content, "0")
+
+    by_hand = ("volume", "restore", "shop_data", archive, "--force", "--yes")
+    assert "does not work on the restored data" in shoal(shop.cluster, "m1", *by_hand, status=1)
