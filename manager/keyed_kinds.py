@@ -30,7 +30,7 @@ from shoal.model.app_definitions import AppArrival, ArrivingServers, DefinitionB
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
-from shoal.model.apps.data_upgrades import DataUpgrades
+from shoal.model.apps.data_upgrades import DataUpgrades, StopSnapshots
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
@@ -191,6 +191,7 @@ KINDS = (
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),
     Kind(DataUpgrades, Owner.APP, Lifetime.HISTORY),
+    Kind(StopSnapshots, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),

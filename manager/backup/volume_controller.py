@@ -97,7 +97,7 @@ class VolumeBackups:
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
         for job, app in switches.items():
-            self._jobs.start(job, Switches(self._tools, app, job).run)
+            self._jobs.start(job, partial(Switches(self._tools, app, job).run, self._locked))
         if changes := list(self._abandoned_backups(able)):
             await self._write(changes)
             return 0.0

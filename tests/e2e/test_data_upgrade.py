@@ -169,7 +169,8 @@ def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
 def test_rollback_takes_old_files_and_restores_other_volumes_from_backup(
     shop, tmp_path_factory
 ):
-    web = {"image": "postgres:17", "entrypoint": ["sleep", "9999"], "stop_signal": "SIGKILL"}
+    script = "trap 'touch /uploads/at-stop; exit' TERM; sleep 9999 & wait"
+    web = {"image": "postgres:17", "entrypoint": ["sh", "-c", script], "stop_signal": "SIGTERM"}
     shop.others["web"] = web | {"volumes": ["uploads:/uploads"]}
     content = shop.create(17)
     shop.inside("touch", "/uploads/early", service="web")
@@ -189,11 +190,11 @@ def test_rollback_takes_old_files_and_restores_other_volumes_from_backup(
         return shop.major, shop.content, shop.sql(WRITES), files
 
     output = shop.shoal(*BACK)
-    assert state() == (17, content, "0", ["early"]), output
+    assert state() == (17, content, "0", ["at-stop", "early"]), output
     shop.shoal(
         *re.findall(r"shoal (rollback shop .*--backup [\w-]+)", output)[-1].split(), "--yes"
     )
-    assert state() == (18, content, "1", ["early", "late"])
+    assert state() == (18, content, "1", ["at-stop", "early", "late"])
     shop.shoal("backup", "schedule", "--no-volumes")
 
 

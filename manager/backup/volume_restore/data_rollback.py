@@ -8,24 +8,26 @@ from msgspec.structs import replace
 
 from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.records.history import History
-from manager.apps.records.version_backups import backups_of, kept_backups
+from manager.apps.records.version_backups import kept_backups
 from manager.backup.storage_names import storage_name
 from manager.backup.volume_restore import kept_files
 from manager.backup.volume_restore.cautions import cautions
 from manager.backup.volume_restore.kept_files import Returns
-from manager.backup.volume_restore.restore_plan import effect_on, plan_restore
+from manager.backup.volume_restore.restore_plan import effect_on
+from manager.backup.volume_restore.rollback_moment import Moment, choose_moment
+from manager.backup.volume_restore.rollback_volumes import plan_volumes, unwritten_volumes
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import volumes_of_app
 from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
-from shoal.model.api.volume_backups import RestoreRequest, app_command
+from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.data_work import KeptSnapshot, VersionBackup
 from shoal.model.errors import FailedPrecondition, NotFound
-from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.formats.wording import first_names
 from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.data_mounts import data_mounts
@@ -57,41 +59,47 @@ def plan_data_rollback(
     A database among `mismatches` gets its files from before an upgrade, unless the backup is
     of another time.
     """
-    backups = backups_of(view, history, version, now)
-    returns = kept_files.returns_to(view, history, version, mismatches)
-    own = {kept.backup for kept in returns.values() if kept.release == history.release(version)}
-    if own and (not wanted or wanted in own):
-        backups = [backup for backup in backups if backup.id in own]
-    backup = next((b for b in backups if wanted in ("", b.id)), None)
-    if backup is None and (wanted or not (returns or mismatches)):
+    unwritten = unwritten_volumes(view, history, version)
+    kept = kept_files.returns_to(view, history, version, mismatches)
+    moment = choose_moment(
+        view, history, version, wanted, now, returns=kept, unwritten=unwritten
+    )
+    returns = moment.returns
+    if not moment.id and (wanted or not (returns or mismatches)):
         kept_files.check_nodes(view, history.app)
         raise _no_backup(view, history, version, wanted, now)
-    saved = {snapshot.name for snapshot in backup.snapshots} if backup else set()
-    if backup is not None and backup.id not in own:
-        returns = {
-            switch: kept for switch, kept in returns.items() if switch.volume not in saved
-        }
-    if backup is not None and saved - {switch.volume for switch in returns}:
-        planned = _with_backup(view, version, backup, backups, returns, now)
+    if moment.backup is not None:
+        planned = _with_backup(view, version, moment.backup, moment, unwritten, now)
     else:
-        planned = DataRollback("", (), tuple(_without_backup(view, version, returns)))
+        effects = tuple(_without_backup(view, version, returns, unwritten))
+        planned = DataRollback(moment.id if wanted else "", (), effects)
     replaced = {v.volume for v in planned.volumes} | {switch.volume for switch in returns}
     for mismatch in mismatches:
         if mismatch.files.source not in replaced:
             raise kept_files.no_files(mismatch)
+    if not replaced:
+        raise FailedPrecondition(
+            f"there is nothing to restore: app {version.app} only reads the volumes of backup"
+            f" {moment.id}. Roll back without --with-data"
+        )
     effects = tuple(f"{text[0].upper()}{text[1:]}." for text in planned.effects)
     return replace(planned, effects=effects, switches=tuple(returns))
 
 
-def _without_backup(view: View, version: AppVersion, returns: Returns) -> Iterator[str]:
+def _without_backup(
+    view: View, version: AppVersion, returns: Returns, unwritten: set[str]
+) -> Iterator[str]:
     yield f"app {version.app} returns to version {version.number}"
     yield from kept_files.effects_of(returns)
     names = {
         volume.name for volume in volumes_of_app(view, version.app) if not volume.is_excluded
     }
-    for name in sorted(names - {switch.volume for switch in returns}):
-        yield f"volume {name} has no backup of that time: it stays as it is now"
-    yield from _unrestored(view, version, tuple(returns))
+    for name in sorted(names - unwritten - {switch.volume for switch in returns}):
+        yield (
+            f"volume {name} is not restored from a backup of that time: it stays as it is now,"
+            " so the database's rows may name files that were since changed or deleted"
+        )
+    yield from _unrestored(view, version, tuple(returns), unwritten)
     yield _STOPS
 
 
@@ -99,19 +107,19 @@ def _with_backup(
     view: View,
     version: AppVersion,
     backup: VersionBackup,
-    backups: Sequence[VersionBackup],
-    returns: Returns,
+    moment: Moment,
+    unwritten: set[str],
     now: datetime,
 ) -> DataRollback:
-    app, switched = version.app, {switch.volume for switch in returns}
+    app, returns = version.app, moment.returns
     schedule = view.keyed(BackupSchedule, SCHEDULED)
     if schedule is None or storage_name(schedule.spec.destination) != backup.storage:
         raise FailedPrecondition(
-            f"backup {backup.id} is not at the destination of the backup schedule: an admin"
+            f"backup {moment.id} is not at the destination of the backup schedule: an admin"
             " must schedule backups to the earlier destination again"
         )
-    saved = [_saved(kept) for kept in backup.snapshots if kept.name not in switched]
-    planned = plan_restore(view, app, RestoreRequest(), saved, switched)
+    skipped = unwritten | {switch.volume for switch in returns}
+    planned = plan_volumes(view, version, [*map(_saved, backup.snapshots)], skipped)
     volumes = planned.volumes
     effects = (
         (
@@ -121,16 +129,16 @@ def _with_backup(
         *(effect_on(view, volume, now) for volume in volumes),
         *kept_files.effects_of(returns),
         *planned.omissions,
-        *_unrestored(view, version, (*volumes, *returns)),
+        *_unrestored(view, version, (*volumes, *returns), unwritten),
         *cautions(view, volumes),
-        *_doubts(backup, backups),
+        *moment.notes,
         *_other_writers(view, app, volumes),
         _STOPS,
         "the present data of a node that is down cannot be backed up, so there is no undo"
         if any(volume.lost_node for volume in volumes)
         else "the present data is backed up first, so that you can return to it",
     )
-    return DataRollback(backup.id, volumes, effects)
+    return DataRollback(moment.id, volumes, effects)
 
 
 def _saved(kept: KeptSnapshot) -> Saved:
@@ -170,34 +178,23 @@ def _no_backup(
 
 
 def _unrestored(
-    view: View, version: AppVersion, restored: Sequence[RestoredVolume | DataSwitch]
+    view: View,
+    version: AppVersion,
+    restored: Sequence[RestoredVolume | DataSwitch],
+    unwritten: set[str],
 ) -> Iterator[str]:
+    for name in sorted(unwritten):
+        yield f"volume {name} stays as it is now: the app only reads it"
     local, names = volumes_of_app(view, version.app), {volume.name for volume in restored}
-    for name in sorted({volume.name for volume in local if volume.is_excluded} - names):
+    for name in sorted(
+        {volume.name for volume in local if volume.is_excluded} - names - unwritten
+    ):
         yield f"volume {name} cannot be restored, because a label excludes it from backups"
     specs = (*version.services.values(), *(s.spec for s in view.services_of_app(version.app)))
     mounts = {s for spec in specs for s in data_mounts(replace(spec, labels={})).values()}
     for storage in sorted(mounts):
         if not any(may_be_same(volume.volume, storage.source) for volume in local):
             yield f"{storage.description} cannot be restored: it stays as it is now"
-
-
-def _doubts(chosen: VersionBackup, backups: Sequence[VersionBackup]) -> Iterator[str]:
-    if chosen.failed not in (0, chosen.of):
-        yield (
-            f"version {chosen.failed} had failed before this backup, and may have changed its"
-            " data"
-        )
-    for earlier in [backup for backup in backups if backup.taken_at < chosen.taken_at][:1]:
-        yield (
-            f"the backup of {utc_text(earlier.taken_at)} is older, from before version"
-            f" {earlier.before}: --backup {earlier.id} chooses it"
-        )
-    for later in [backup for backup in backups if backup.taken_at > chosen.taken_at][:1]:
-        yield (
-            f"the backup of {utc_text(later.taken_at)} is newer, but version {chosen.before}"
-            f" may have changed its data: --backup {later.id} chooses it"
-        )
 
 
 def _other_writers(view: View, app: str, volumes: Sequence[RestoredVolume]) -> Iterator[str]:

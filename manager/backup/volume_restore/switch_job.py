@@ -12,6 +12,11 @@ from msgspec.structs import replace
 
 from manager.backup.volume_restore.app_swap import AppSwap, swap_of
 from manager.backup.volume_restore.rights import check_caller
+from manager.backup.volume_restore.stop_snapshots import (
+    Locked,
+    keeping_snapshots,
+    save_other_volumes,
+)
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.volume_users import services_using
@@ -24,6 +29,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change
+from shoal.model.data_work import KeptSnapshot
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore
@@ -55,11 +61,12 @@ class Switches:
         record = self._view.keyed(DataUpgrades, app)
         self._switches = record.switches if record is not None and record.job == job else ()
         self._staged: list[StagedRestore] = []
+        self._snapshots: tuple[KeptSnapshot, ...] = ()
 
-    async def run(self) -> None:
+    async def run(self, locked: Locked) -> None:
         error, is_unchanged = "", False
         try:
-            await self._replace_with_retries()
+            await self._replace_with_retries(locked)
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error, is_unchanged = failure_text(failure), await self._is_unchanged()
 
@@ -69,11 +76,11 @@ class Switches:
 
         await self._tools.commit.write_decided("upgrade of data", ending)
 
-    async def _replace_with_retries(self) -> None:
+    async def _replace_with_retries(self, locked: Locked) -> None:
         deadline = None
         while True:
             try:
-                return await self._replace()
+                return await self._replace(locked)
             except Unavailable as error:
                 deadline = deadline or self._tools.clock.now() + NODE_WAIT
                 if not self._swap.work.has_begun_swapping or self._tools.clock.now() > deadline:
@@ -81,9 +88,10 @@ class Switches:
                 await self._swap.show(f"Waiting: {error}")
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _replace(self) -> None:
+    async def _replace(self, locked: Locked) -> None:
         await self.check()
         await self._swap.stop_services()
+        await self._save_other_volumes(locked)
         async with AsyncExitStack() as stack:
             await self.stage(stack)
             await self._swap.show("Swapping the files")
@@ -91,6 +99,20 @@ class Switches:
             await self.swap()
         compared = "; ".join(filter(None, (staged.compared for staged in self._staged)))
         await self._swap.show(compared and f"the same in both versions: {compared}")
+
+    async def _save_other_volumes(self, locked: Locked) -> None:
+        work, switched = self._swap.work, {switch.volume for switch in self._switches}
+        if self._snapshots or all(s.name in switched for s in work.backup.snapshots):
+            return
+        await self._swap.show("Backing up the last changes of the other volumes")
+        try:
+            self._snapshots = await save_other_volumes(self._tools, locked, work, switched)
+        except ClusterError as error:
+            warning = (
+                f"the other volumes of {self._app} were not backed up after the app stopped, so"
+                f" a rollback with data returns to the earlier backup {work.backup.id}: {error}"
+            )
+            await self._swap.warn((warning,))
 
     async def check(self) -> None:
         """Fetch the images, and refuse what is known to fail, while the app still runs."""
@@ -127,6 +149,8 @@ class Switches:
         gone = {(s.node_id, name) for s in self._switches for name in (s.source, s.copy)}
         copies = [c for c in record.copies if (c.switch.node_id, c.switch.copy) not in gone]
         data = self._swap.work.backup
+        if self._snapshots:
+            yield from keeping_snapshots(view, self._app, data.id, self._snapshots, now)
         for switch in self._switches:
             kept = KeptCopy(switch=switch, at=now, version=data.of, release=data.release)
             copies.append(replace(kept, backup=data.id) if data.snapshots else kept)

@@ -37,6 +37,7 @@ class Saved(Struct, frozen=True, kw_only=True):
     is_anonymous: bool
     member_of: str = ""
     member_image: str = ""
+    trigger: str = ""
     doubt: str = ""
 
     @property
@@ -74,6 +75,7 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
                 taken_at=snapshot.time.astimezone(UTC),
                 run=tags.get("run") or run_id(snapshot.time, ""),
                 reason=tags.get("reason") or tags.get("trigger", ""),
+                trigger=tags.get("trigger", ""),
                 copy=tags.get("copy", FIRST_COPY),
                 mount=tags.get("mount", ""),
                 node=tags.get("node", snapshot.hostname),
@@ -141,7 +143,7 @@ def app_backups(saved: Iterable[Saved]) -> list[AppBackup]:
         AppBackup(
             id=run,
             taken_at=max(entry.taken_at for entry in entries),
-            reason=entries[-1].reason,
+            reason=entries[-1].trigger or entries[-1].reason,
             volumes=tuple(
                 SavedVolume(
                     volume=entry.repository,

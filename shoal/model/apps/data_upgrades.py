@@ -3,8 +3,9 @@
 from collections.abc import Mapping
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
+from shoal.model.data_work import KeptSnapshot
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
@@ -57,7 +58,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
     Attributes:
         version: the app's version that last used these files.
         release: that version's, as in `History.release`.
-        backup: the ID of the backup that has the app's other volumes of that time, if any.
+        backup: the ID of the backup from before the switch, if any.
     """
 
     switch: DataSwitch
@@ -79,3 +80,15 @@ class DataUpgrades(KeyedObject, frozen=True, kw_only=True, gc=False):
     @property
     def app(self) -> str:
         return self.id.partition("/")[2]
+
+
+class StopSnapshots(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """An app's other volumes as they were when upgrades had stopped it. Keyed by the app.
+
+    Attributes:
+        by_backup: by the ID of the backup before each upgrade, which is `KeptCopy.backup`.
+    """
+
+    table = "stop-snapshots"
+
+    by_backup: Mapping[str, tuple[KeptSnapshot, ...]] = field(default_factory=dict)
