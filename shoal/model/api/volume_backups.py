@@ -187,7 +187,8 @@ class AppBackup(FullJSON, frozen=True, kw_only=True):
     """The volumes of an app that were backed up together.
 
     `reason` is `scheduled`, `manual`, `before update` or `before restore`. The last holds the
-    data that a restore has replaced, and is restored only by its `id`.
+    data that a restore has replaced, and is restored only by its `id`. So is `data upgrade`,
+    which has the other volumes of an app that had stopped for the upgrade of its database.
     """
 
     id: str
