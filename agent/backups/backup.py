@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -28,15 +28,13 @@ from agent.backups.files.sqlite_copies import copy_databases
 from agent.backups.guards import check_room, guarded
 from agent.backups.pauses import paused
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
-from agent.backups.served_directories import Served, databases_in, served_directories
 from agent.backups.sqlite_mounts import file_mounts
+from agent.backups.user_survey import UserSurvey
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.records import MountPoint
 from agent.engine.volume_replacement import (
     files_to_read,
     plain_volume,
-    running_users,
     staging_directory,
 )
 from shoal.common.backup.restic import Restic, ResticError
@@ -49,9 +47,9 @@ from shoal.model.volumes.snapshot_content import (
     AFTER_DUMP,
     DOUBT,
     FILES_DIRECTORY,
+    MEMBER_OF,
     OTHER_FILES,
     PART,
-    DumpFormat,
     SnapshotContent,
 )
 
@@ -61,7 +59,7 @@ _FILE_CLOCK_LAG_NS = 50_000_000
 _DOUBT_LENGTH = 1000
 _FILES_FOR_DUMP = (
     "files that were in use took the place of a dump, so the database may be corrupt or not"
-    " start (a copy of one instant failed: {})"
+    " start (no copy of one instant was possible: {})"
 )
 _INSTANT_FOR_DUMP = (
     "the files of one instant took the place of a dump: the database starts as after a power"
@@ -83,6 +81,7 @@ class VolumeBackup:
         self._restic = restic
         self._job = job
         self._report = report
+        self._survey = UserSurvey(engine, job)
         self._volume = plain_volume(engine, job.volume)
         self._files = Path(self._volume.mountpoint)
         self._warnings: list[str] = []
@@ -108,7 +107,10 @@ class VolumeBackup:
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
-        labels, users = await self._engine.seeder.labels(self._volume), await self._users()
+        labels, users = (
+            await self._engine.seeder.labels(self._volume),
+            await self._survey.users(),
+        )
         content, dump = SnapshotContent(labels=labels), None
         try:
             if dump := self._choose_dump(users):
@@ -147,7 +149,7 @@ class VolumeBackup:
         try:
             if not self._has_snapshots and (saved := await self._save_instant_copy(content)):
                 return saved
-            return await self._save_files(await self._users(), content)
+            return await self._save_files(await self._survey.users(), content)
         except ClusterError as error:
             raise FailedPrecondition(
                 f"{dump_error}; the files were not saved either: {error}"
@@ -155,11 +157,14 @@ class VolumeBackup:
 
     async def _save_instant_copy(self, content: SnapshotContent) -> Summary | None:
         """Return None if no such copy can be made, and give the reason in the first doubt."""
+        if MEMBER_OF in self._job.tags:
+            self._doubts[0] = _FILES_FOR_DUMP.format("pausing a member could start a failover")
+            return None
         self._report("copying the files")
         try:
             async with staging_directory(self._engine) as directory:
                 await asyncio.to_thread((copy := directory / FILES_DIRECTORY).mkdir)
-                pause = partial(paused, self._engine, self._writers)
+                pause = partial(paused, self._engine, self._survey.writers)
                 await InstantCopy(self._files, copy).make(pause)
                 self._report("saving files")
                 return await snapshots.save_files(self._restic, copy, self._tags(content))
@@ -308,7 +313,9 @@ class VolumeBackup:
         began = time.time_ns()
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
-                await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
+                await stack.enter_async_context(
+                    guarded(partial(self._survey.check_stopped, stopped))
+                )
             saved = await self._save_live_files(users, partial(self._tags, content))
         if not any(user.source and user.source.settings.is_off for user in users):
             await self._doubt_written((d for d in directories if d.format in stopped), began)
@@ -334,76 +341,10 @@ class VolumeBackup:
                 self._report("copying SQLite databases")
                 directory = await stack.enter_async_context(staging_directory(self._engine))
                 async with guarded(partial(check_room, directory, "a copy of a database")):
-                    mounts = file_mounts(self._volume.name, self._writers())
+                    mounts = file_mounts(self._volume.name, self._survey.writers())
                     copies = await copy_databases(self._files, directory, mounts)
                 self._doubts += copies.warnings
             self._report("saving files")
             return await snapshots.save_files(
                 self._restic, self._files, tags(), copies, excluded, at
             )
-
-    async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
-        for container in self._writers():
-            programs = await self._programs(container)
-            for database in (DATABASES[kind] for kind in databases):
-                if not programs.isdisjoint(database.servers):
-                    raise Conflict(
-                        f"{database.name} started while its files were saved: back it up again"
-                    )
-
-    def _writers(self) -> list[Container]:
-        return [
-            container
-            for container in running_users(self._engine, self._volume.name)
-            if any(m.name == self._volume.name and m.rw for m in container.record.mounts)
-        ]
-
-    async def _users(self) -> list[VolumeUser]:
-        return [await self._user(container) for container in self._writers()]
-
-    async def _user(self, container: Container) -> VolumeUser:
-        sources = {source.task_id: source for source in self._job.sources}
-        served = await asyncio.to_thread(served_directories, await self._pids(container))
-        mounts = container.record.mounts
-        return VolumeUser(
-            id=container.id,
-            image=container.record.config.image,
-            env=launch_of(container).env,
-            source=sources.get(container.record.owner),
-            programs=await self._programs(container),
-            served=frozenset(directory.format for directory in served),
-            volumes=[
-                (mount, await self._databases_in(mount, served))
-                for mount in mounts
-                if mount.type == "volume" and mount.rw
-            ],
-            anonymous=frozenset(
-                filter(self._engine.volumes.is_adoptable, (mount.name for mount in mounts))
-            ),
-        )
-
-    async def _databases_in(
-        self, mount: MountPoint, served: set[Served]
-    ) -> list[DataDirectory]:
-        volumes, name = self._engine.volumes, mount.name
-        if name not in volumes or volumes.get(name).options:  # a file server may hang
-            return []
-        files = Path(volumes.get(name).mountpoint)
-        return await volumes.on_files(name, partial(databases_in, files, mount, served))
-
-    async def _programs(self, container: Container) -> frozenset[str]:
-        return await asyncio.to_thread(_names_of, await self._pids(container))
-
-    async def _pids(self, container: Container) -> Iterable[int]:
-        try:
-            return await self._engine.runtime.pids(container.id)
-        except (Conflict, NotFound):  # it has just exited
-            return ()
-
-
-def _names_of(pids: Iterable[int]) -> frozenset[str]:
-    names = set()
-    for pid in pids:
-        with suppress(OSError):  # it has just exited
-            names.add(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
-    return frozenset(names)

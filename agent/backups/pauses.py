@@ -8,9 +8,10 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.lifecycle_checks import check_running
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.errors import Conflict, NotFound
+from shoal.model.errors import ClusterError, Conflict, NotFound
 
 _MARK = "paused-for-backup-"
+_ATTEMPTS, _RETRY_SECONDS = 120, 0.5
 
 
 @asynccontextmanager
@@ -44,7 +45,14 @@ async def _pause(engine: Engine, container: Container) -> None:
 
 
 async def _resume(engine: Engine, container: str) -> None:
-    with suppress(Conflict, NotFound):  # it was stopped, resumed or removed
-        await engine.lifecycle.unpause(engine.find(container))
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        try:
+            with suppress(Conflict, NotFound):  # it was stopped, resumed or removed
+                await engine.lifecycle.unpause(engine.find(container))
+            break
+        except (ClusterError, OSError):
+            if not attempts_left:
+                raise
+            await asyncio.sleep(_RETRY_SECONDS)
     mark = engine.run_directory / f"{_MARK}{container}"
     await asyncio.to_thread(mark.unlink, missing_ok=True)

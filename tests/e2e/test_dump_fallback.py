@@ -72,11 +72,18 @@ def test_postgres_under_another_name_is_dumped_or_else_doubted(app: DatabaseApp)
 
 def test_empty_dump_and_paused_container_fail_with_their_files_saved(app: DatabaseApp) -> None:
     labels = {"shoal.backup.dump": "exit 0", "shoal.backup.restore": "cat"}
-    app.deploy(engines.SQLITE, deploy={"labels": labels})
+    check = {"test": "sleep 0.3", "interval": "50ms", "timeout": "1s", "retries": 1}
+    app.deploy(engines.SQLITE, deploy={"labels": labels}, healthcheck=check)
     app.ask(engines.SQLITE.fill)
     assert re.search("files .* failed .* wrote nothing .* power cut", app.back_up(status=1))
 
     (container,) = app.cluster.containers_on(HOST, f"{app.name}_db")
     app.cluster.docker(HOST, "pause", container)
-    assert "a copy of one instant failed" in app.back_up(status=1)
+    assert "no copy of one instant" in app.back_up(status=1)
     app.cluster.docker(HOST, "unpause", container)
+    app.ask(engines.SQLITE.ping)
+    assert list(app.cluster.containers_on(HOST, f"{app.name}_db")) == [container]
+    events = ("events", "--since=10m", "--until=0s", "--filter=event=health_status")
+    seen = app.cluster.docker(HOST, *events)
+    assert "healthy" in seen
+    assert "status: unhealthy" not in seen

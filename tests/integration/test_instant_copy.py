@@ -2,8 +2,9 @@
 
 import os
 import shutil
+import stat
 import subprocess
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
 import pytest
@@ -52,3 +53,17 @@ async def test_copy_that_cannot_catch_up_pauses_nothing(volume: Path, monkeypatc
     monkeypatch.setattr(instant_copy, "PAUSE_SECONDS", 0)
     with pytest.raises(FailedPrecondition, match="would pause the service"):
         await InstantCopy(volume, volume.with_name("copy")).make(pytest.fail)
+
+
+def add_special_files(volume: Path) -> None:
+    os.truncate(volume / "table", 64 << 20)
+    os.mkfifo(volume / "pipe")
+    os.mknod(volume / "null", stat.S_IFCHR, os.makedev(1, 3))
+
+
+async def test_holes_stay_and_pipes_and_devices_are_not_read(volume: Path) -> None:
+    add_special_files(volume)
+    await InstantCopy(volume, copy := volume.with_name("copy")).make(nullcontext)
+    assert (copy / "table").stat().st_blocks < 1000
+    assert (copy / "pipe").is_fifo()
+    assert (copy / "null").is_char_device()

@@ -28,6 +28,8 @@ from shoal.model.errors import FailedPrecondition, ResourceExhausted
 
 PAUSE_SECONDS = 5.0
 _REHEARSALS = 3
+_REHEARSED_SHARE = 0.4
+"""A pass without a pause must first end within this share of the limit."""
 _WRITE_NS = 2 * 10**9
 """A write stamps its file with a coarse clock, and before its data arrives."""
 _USABLE_SPACE = 0.8
@@ -48,7 +50,7 @@ class InstantCopy:
         usage = await asyncio.to_thread(shutil.disk_usage, self._target)
         if size > usage.free * _USABLE_SPACE:
             raise ResourceExhausted("the node's disk has no room for a copy of the volume")
-        too_slow = f"it would pause the service for more than {PAUSE_SECONDS:g} s"
+        too_slow = "it would pause the service for too long"
         async with guarded(partial(check_room, self._target, "a copy of the volume")):
             await self._update(Rank.BACKGROUND)
             if not await self._catches_up():
@@ -65,7 +67,7 @@ class InstantCopy:
         for _ in range(_REHEARSALS):
             began = monotonic()
             await self._update(Rank.URGENT)
-            if monotonic() - began < PAUSE_SECONDS:
+            if monotonic() - began < PAUSE_SECONDS * _REHEARSED_SHARE:
                 return True
         return False
 

@@ -13,8 +13,6 @@ from manager.backup.storage.checks import Checks
 from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.catalog import (
-    MEMBER_IMAGE,
-    MEMBER_OF,
     last_good_runs,
     newest_backup,
     run_id,
@@ -58,7 +56,7 @@ from shoal.model.volume_backups import (
     VolumeSchedule,
 )
 from shoal.model.volume_jobs import BackedUp
-from shoal.model.volumes.snapshot_content import BEFORE_UPDATE
+from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, MEMBER_IMAGE, MEMBER_OF
 
 _log = structlog.get_logger(__name__)
 

@@ -22,6 +22,8 @@ BEFORE_UPDATE = "before update"
 """The tag `trigger` of the snapshots that a rollout waits for."""
 DOUBT = "doubt"
 """The tag that says why a snapshot may be inconsistent, or lacks data."""
+MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
+"""The tags of a member's volume, which a restore before the first deploy cannot recognize."""
 PART, OTHER_FILES = "part", "other-files"
 """A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`.
 
