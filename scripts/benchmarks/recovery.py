@@ -43,7 +43,7 @@ _SERVERS = {
     ),
     "blog": _Server(
         MARIADB,
-        "MARIADB_DATABASE=blog MARIADB_USER=blog",
+        "MARIADB_DATABASE=blog MARIADB_ALLOW_EMPTY_ROOT_PASSWORD=1",
         "mariadb-admin -h127.0.0.1 ping",
         "mariadb -N blog",
     ),

@@ -165,7 +165,7 @@ class DatabaseApp:
     def shoal(self, *words: str, status: int = 0) -> str:
         return shoal(self.cluster, HOST, *words, status=status)
 
-    def deploy(self, engine: Engine, source: str = "data", **keys: Any) -> None:
+    def deploy(self, engine: Engine, source: str = "data", **keys: Any) -> str:
         """Deploy with `source` at the engine's path, or else with the image's `VOLUME`."""
         self.engine = engine
         engine.import_image(self.cluster, HOST)
@@ -173,7 +173,7 @@ class DatabaseApp:
         service = {**engine.service, "pull_policy": "never", "volumes": volumes, **keys}
         project = {"name": self.name, "services": {"db": service}, "volumes": {"data": {}}}
         (file := self.directory / "compose.yaml").write_text(json.dumps(project))
-        self.shoal("deploy", "--yes", "-f", str(file))
+        return self.shoal("deploy", "--yes", "-f", str(file))
 
     def inside(self, script: str) -> str:
         return self._bench.inside(f"{self.name}_db", script)

@@ -12,22 +12,36 @@ import tempfile
 from pathlib import Path
 from textwrap import dedent
 
-from tests.e2e import conda_image
+from tests.e2e import conda_image, mysql_entrypoints
 from tests.e2e.cluster import Cluster
 from tests.e2e.debian_image import debian_archive
 
 POSTGRES = "postgres:15"
 POSTGRES_13, POSTGRES_17, POSTGRES_18 = "postgres:13", "postgres:17", "postgres:18"
-MARIADB = "mariadb:10.11"
+MARIADB, MARIADB_11 = "mariadb:10.11", "mariadb:11.8"
+LINUXSERVER_MARIADB, MARIADB_ARIA = "linuxserver/mariadb:11.8", "jc21/mariadb-aria:10.11"
 REDIS = "redis:7"
-MYSQL, MYSQL_9 = "mysql:8", "mysql:9"
+MYSQL_8_0, MYSQL, MYSQL_9 = "mysql:8.0", "mysql:8", "mysql:9"
 MONGODB = "mongo:8"
 SQLITE = "app-with-sqlite:1"
 VALKEY = "valkey/valkey:9"
 _OTHER_PACKAGES = "mariadb-server,redis-server,busybox-static"
+_MARIADB_11_PACKAGES = "base-files,mariadb-server,busybox-static"
 _GALERA_PACKAGES = (
     "mariadb-server,galera-4,rsync,busybox-static,"
     "bash,coreutils,grep,sed,mawk,findutils,diffutils,procps,iproute2,lsof"
+)
+_VERSIONS = {
+    MARIADB: "MARIADB_VERSION=1:10.11.14+maria~ubu2204",
+    MARIADB_11: "MARIADB_VERSION=1:11.8.3+maria~ubu2404",
+    MYSQL_8_0: "MYSQL_MAJOR=8.0 MYSQL_VERSION=8.0.33-1.el8",
+    MYSQL: "MYSQL_MAJOR=8.4 MYSQL_VERSION=8.4.2-1.el9",
+    MYSQL_9: "MYSQL_MAJOR=innovation MYSQL_VERSION=9.6.0-1.el9",
+}
+_MARIADB_CHANGES = (
+    "VOLUME /var/lib/mysql",
+    "EXPOSE 3306",
+    'ENTRYPOINT ["docker-entrypoint.sh"]',
 )
 
 _OFFICIAL_ENTRYPOINT = {"docker-entrypoint.sh": '#!/bin/sh\nexec entrypoint "$@"\n'}
@@ -71,61 +85,6 @@ _POSTGRES = r"""
             [ ! -f "$file" ] || psql -v ON_ERROR_STOP=1 -d "$database" -f "$file"
         done
         pg_ctl -w -m fast stop
-    fi
-    exec "$@"
-"""
-_MARIADB = r"""
-    data=/var/lib/mysql
-    OWN="/run/mysqld $data" own_and_drop_root "$@"
-    set -- "$@" --datadir=$data --skip-name-resolve --innodb-log-file-size=8M
-    if [ ! -d $data/mysql ]; then
-        mariadb-install-db --datadir=$data --auth-root-authentication-method=normal \
-            --skip-test-db --skip-name-resolve --innodb-log-file-size=8M >/dev/null
-        "$@" --skip-networking --wsrep-on=OFF &
-        until mariadb -uroot -e 'SELECT 1' >/dev/null 2>&1; do sleep 0.2; done
-        root=$(setting MARIADB_ROOT_PASSWORD) health=$(head -c 12 /dev/urandom | md5sum)
-        [ -z "$MARIADB_RANDOM_ROOT_PASSWORD" ] || root=$(head -c 12 /dev/urandom | md5sum)
-        printf '[client]\nuser=healthcheck\npassword=%.20s\n' "$health" >$data/.health.cnf
-        mariadb -uroot -e "CREATE DATABASE $MARIADB_DATABASE"
-        for file in /docker-entrypoint-initdb.d/*.sql; do
-            [ ! -f "$file" ] || mariadb -uroot "$MARIADB_DATABASE" <"$file"
-        done
-        mariadb -uroot -e "
-            CREATE USER healthcheck@localhost IDENTIFIED BY '$(printf %.20s "$health")';
-            CREATE USER $MARIADB_USER IDENTIFIED BY '$(setting MARIADB_PASSWORD)';
-            GRANT ALL ON $MARIADB_DATABASE.* TO $MARIADB_USER;
-            DELETE FROM mysql.global_priv WHERE user = 'root' AND host <> 'localhost';
-            ALTER USER root@localhost IDENTIFIED BY '$root'"
-        kill $!
-        wait
-    fi
-    exec "$@"
-"""
-_MARIADB_HEALTH_CHECK = """#!/bin/sh -e
-busybox nc 127.0.0.1 3306 </dev/null >/dev/null
-exec mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -e 'SELECT 1'
-"""
-_GALERA_HEALTH_CHECK = """#!/bin/sh
-exec mariadb-admin --host=127.0.0.1 ping
-"""
-"""Needs no account: a state transfer replaces a member's accounts with those of the donor."""
-_MYSQL = r"""
-    data=/var/lib/mysql
-    OWN=$data own_and_drop_root "$@"
-    set -- "$@" --datadir=$data --innodb-redo-log-capacity=8M --performance-schema=OFF \
-        --mysqlx=OFF --secure-file-priv=NULL
-    if [ ! -d $data/mysql ]; then
-        "$@" --initialize-insecure
-        "$@" --skip-networking &
-        until mysql -uroot -e 'SELECT 1' >/dev/null 2>&1; do sleep 0.2; done
-        root=$(setting MYSQL_ROOT_PASSWORD)
-        mysql -uroot -e "CREATE DATABASE $MYSQL_DATABASE;
-            CREATE USER $MYSQL_USER IDENTIFIED BY '$(setting MYSQL_PASSWORD)';
-            GRANT ALL ON $MYSQL_DATABASE.* TO $MYSQL_USER;
-            CREATE USER root IDENTIFIED BY '$root'; GRANT ALL ON *.* TO root WITH GRANT OPTION;
-            ALTER USER root@localhost IDENTIFIED BY '$root'"
-        kill $!
-        wait
     fi
     exec "$@"
 """
@@ -173,18 +132,38 @@ def import_postgres(cluster: Cluster, host: str, name: str = POSTGRES) -> None:
     import_image(cluster, host, name, root, _POSTGRES, changes, _OFFICIAL_ENTRYPOINT)
 
 
-def import_mariadb(cluster: Cluster, host: str) -> None:
-    changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
-    root, scripts = debian_archive(_OTHER_PACKAGES), {"healthcheck.sh": _MARIADB_HEALTH_CHECK}
-    import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
+def import_mariadb(cluster: Cluster, host: str, name: str = MARIADB) -> None:
+    """Give a host Debian's MariaDB. Like the official image, 11 has no `mysql*` programs."""
+    if name == MARIADB:
+        root, without = debian_archive(_OTHER_PACKAGES), ""
+    else:
+        root, without = debian_archive(_MARIADB_11_PACKAGES, "trixie"), "*bin/mysql*"
+    changes = (f"ENV {_VERSIONS[name]}", *_MARIADB_CHANGES, 'CMD ["mariadbd"]')
+    scripts = {"healthcheck.sh": mysql_entrypoints.MARIADB_HEALTH_CHECK, **_OFFICIAL_ENTRYPOINT}
+    import_image(
+        cluster, host, name, root, mysql_entrypoints.MARIADB, changes, scripts, without=without
+    )
 
 
 def import_galera(cluster: Cluster, host: str) -> None:
     """Give a host a `MARIADB` that also has Galera, and what its state transfers need."""
-    changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
-    scripts = {"healthcheck.sh": _GALERA_HEALTH_CHECK, **_OFFICIAL_ENTRYPOINT}
+    changes = (f"ENV {_VERSIONS[MARIADB]}", *_MARIADB_CHANGES, 'CMD ["mariadbd"]')
+    scripts = {"healthcheck.sh": mysql_entrypoints.GALERA_HEALTH_CHECK, **_OFFICIAL_ENTRYPOINT}
     root = debian_archive(_GALERA_PACKAGES)
-    import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
+    import_image(cluster, host, MARIADB, root, mysql_entrypoints.MARIADB, changes, scripts)
+
+
+def import_linuxserver_mariadb(cluster: Cluster, host: str) -> None:
+    changes = ("ENV MYSQL_DIR=/config DATADIR=/config/databases", "VOLUME /config")
+    root = debian_archive(_MARIADB_11_PACKAGES, "trixie")
+    import_image(
+        cluster, host, LINUXSERVER_MARIADB, root, mysql_entrypoints.LINUXSERVER, changes
+    )
+
+
+def import_mariadb_aria(cluster: Cluster, host: str) -> None:
+    root, changes = debian_archive(_OTHER_PACKAGES), ("VOLUME /var/lib/mysql",)
+    import_image(cluster, host, MARIADB_ARIA, root, mysql_entrypoints.ARIA, changes)
 
 
 def import_redis(cluster: Cluster, host: str) -> None:
@@ -199,9 +178,13 @@ def import_sqlite(cluster: Cluster, host: str) -> None:
 
 
 def import_mysql(cluster: Cluster, host: str, name: str = MYSQL) -> None:
-    major = name.partition(":")[2]
-    changes = (f"ENV MYSQL_MAJOR={major}", "VOLUME /var/lib/mysql", 'CMD ["mysqld"]')
-    _import_conda(cluster, host, name, f"mysql-{major}", _MYSQL, changes)
+    changes = (
+        f"ENV {_VERSIONS[name]}",
+        "VOLUME /var/lib/mysql",
+        "EXPOSE 3306 33060",
+        'CMD ["mysqld"]',
+    )
+    _import_conda(cluster, host, name, name.replace(":", "-"), mysql_entrypoints.MYSQL, changes)
 
 
 def import_mongodb(cluster: Cluster, host: str) -> None:
@@ -230,12 +213,21 @@ def import_image(
     entrypoint: str,
     changes: tuple[str, ...],
     scripts: dict[str, str] | None = None,
+    *,
+    without: str = "",
 ) -> None:
-    """Import an archive with an entrypoint and other scripts, unless the host has it."""
+    """Import an archive with an entrypoint and other scripts, unless the host has it.
+
+    `without` is a pattern of paths to leave out.
+    """
     if cluster.docker(host, "images", "-q", name):
         return
     with tempfile.NamedTemporaryFile(dir=root.parent) as file:
         shutil.copyfile(root, file.name)
+        if without:
+            subprocess.run(
+                ["tar", "--delete", "--wildcards", "-f", file.name, without], check=True
+            )
         with tarfile.open(file.name, "a") as archive:
             texts = {"entrypoint": _BEGINNING + dedent(entrypoint), **(scripts or {})}
             for script, text in texts.items():

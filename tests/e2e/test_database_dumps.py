@@ -114,7 +114,7 @@ async def test_mariadb_keeps_the_passwords_of_the_service_it_is_restored_into(be
 
     assert (saved.content.format, saved.warnings, warnings) == (DumpFormat.MYSQL, (), ())
     assert sql("maria-copy", "CALL tally()").split() == ["500", "🐟", "00FF0A27"]
-    health_check = "mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -Ne 'SELECT 1'"
+    health_check = "healthcheck.sh | tail -n 1"
     assert bench.inside("maria-copy", health_check) == "1"
 
 

@@ -126,8 +126,8 @@ async def test_redis_loads_its_dump_with_the_configuration_in_its_volume(bench: 
 async def test_mariadb_gets_back_a_folder_in_its_data_directory(bench: Bench):  # noqa: F811
     images.import_mariadb(bench.cluster, HOST)
     env = ("-eMARIADB_USER=app", "-eMARIADB_DATABASE=shop", "-eMARIADB_ROOT_PASSWORD=r")
-    bench.create("maria", "/var/lib/mysql", *env, images.MARIADB)
-    ask = "mariadb -h127.0.0.1 -uapp -N shop -e"
+    bench.create("maria", "/var/lib/mysql", *env, "-eMARIADB_PASSWORD=a", images.MARIADB)
+    ask = "mariadb -h127.0.0.1 -uapp -pa -N shop -e"
     bench.inside("maria", f"{ask} 'CREATE TABLE notes SELECT 7 AS id'")
     bench.inside("maria", "cd /var/lib/mysql; mkdir exports; echo 1 >exports/a.csv")
 
@@ -138,4 +138,4 @@ async def test_mariadb_gets_back_a_folder_in_its_data_directory(bench: Bench):  
     assert saved.size < 8 << 20  # none of InnoDB's files
     shown = f"{ask} 'SELECT id FROM notes'; cat /var/lib/mysql/exports/a.csv"
     assert bench.inside("maria", shown).split() == ["7", "1"]
-    bench.inside("maria", "mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -e 'DO 1'")
+    bench.inside("maria", "healthcheck.sh")

@@ -30,6 +30,7 @@ ENGINES = {
 }
 LAYOUTS = {"named-volume": "data", "project-folder": "./data", "volume-of-image": ""}
 PGDATA = engines.POSTGRES.path
+ALLOW_EMPTY = {"MYSQL_ALLOW_EMPTY_PASSWORD": "1"}
 _NUMBERS = count()
 
 
@@ -174,7 +175,7 @@ def test_float_that_changes_as_the_dump_begins_is_a_doubt(app: DatabaseApp, name
 
 def test_mysql_8_without_root_password_loads_into_9_and_runs_no_event(app: DatabaseApp) -> None:
     engine = engines.MYSQL
-    variables = {**engine.service["environment"], "MYSQL_ROOT_PASSWORD": ""}
+    variables = {**engine.service["environment"], "MYSQL_ROOT_PASSWORD": "", **ALLOW_EMPTY}
     app.deploy(engine, environment=variables)
     app.ask(engine.fill)
     content = app.ask(engine.content)
@@ -204,7 +205,12 @@ def test_mariadb_keeps_the_empty_root_password_of_its_service(app: DatabaseApp) 
     app.ask(engine.fill)
     app.back_up()
     app.deploy(
-        engine, environment={**engine.service["environment"], "MARIADB_ROOT_PASSWORD": ""}
+        engine,
+        environment={
+            **engine.service["environment"],
+            "MARIADB_ROOT_PASSWORD": "",
+            **ALLOW_EMPTY,
+        },
     )
 
     app.restore()

@@ -1,20 +1,19 @@
 """MySQL and MariaDB: `mysqldump` in one transaction, as root if its password is known. Pure."""
 
 import re
-from collections.abc import Mapping
 
 from agent.backups.databases.database import Database, Launch
 from agent.backups.databases.mysql_floats import EXACT_FLOATS
+from agent.backups.databases.mysql_load import LOAD, dump_env
 
 _RANDOM_PASSWORD = ("MYSQL_RANDOM_ROOT_PASSWORD", "MARIADB_RANDOM_ROOT_PASSWORD")
-_HEADER_BYTES = 1024
-_RELEASE = re.compile(rb"^-- Server version\s+(?![1-7]\.|.*MariaDB)(\d+\.\d+)\.", re.MULTILINE)
-"""Finds the release in a dump of MySQL 8 or later, whose system tables keep their columns."""
 
 # The temporary server has no network, and is not the container's first process.
+# In linuxserver's image, root has no password on the socket. An anonymous account would accept
+# that login too. The variables of secrets end in __FILE in jc21's image.
 _CONNECT = r"""
 client=$(program mariadb mysql)
-root_password=$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD)
+root_password=$(setting MARIADB_ROOT_PASSWORD MYSQL_ROOT_PASSWORD MYSQL_ROOT_PASSWORD_)
 app_user=$(setting MARIADB_USER MYSQL_USER)
 app_password=$(setting MARIADB_PASSWORD MYSQL_PASSWORD)
 unset MYSQL_HOST MYSQL_TCP_PORT
@@ -27,16 +26,21 @@ log_in() {
     export MYSQL_PWD="$2"
     reason=$(sql -e "SELECT CONCAT('offline=', @@skip_networking + 0)" 2>&1 </dev/null)
 }
+log_in_without_password() {
+    (log_in root '' && ! sql -e 'SELECT CURRENT_USER()' </dev/null | grep -q '^@') &&
+        log_in root ''
+}
 
 connect() {
     if ! log_in root "$root_password"; then
         case $reason in *"Access denied"*) ;; *) return 1 ;; esac
-        [ -n "$app_user" ] && log_in "$app_user" "$app_password" || return 1
+        log_in_without_password ||
+            { [ -n "$app_user" ] && log_in "$app_user" "$app_password"; } || return 1
     fi
     case $reason in *offline=0) return ;; esac
     reason="it is creating its database"
     case $(cat /proc/1/comm) in mysqld | mariadbd) return ;; esac
-    return 1
+    [ "$(cat "$(sql -e 'SELECT @@pid_file' </dev/null)" 2>/dev/null)" = 1 ]
 }
 """
 
@@ -52,15 +56,17 @@ tables() {
 }
 listed() { printf '%s\n' "$1" | sed -n '1,5H; 6s/.*/.../; 6H; ${x; s/\n//; s/\n/, /g; p;}'; }
 
+fails_with() { sql -e "$2" 2>&1 >/dev/null </dev/null | grep -qE "^ERROR ($1) "; }
+# The errors about a system table that has the columns of another series.
+outdated='1545|1547|1548|1558|1577|1728|1805'
+
 broken_views() {
     checks=$(tables "CONCAT('SHOW FIELDS FROM ', $full_name, ';')" "table_type = 'VIEW'")
     if printf '%s\n' "$checks" | sql >/dev/null 2>&1; then return; fi
     suspects=$(tables "CONCAT($full_name, '\n', table_schema, '.', table_name)" \
         "table_type = 'VIEW'")
     printf '%s\n' "$suspects" | while IFS= read -r view && IFS= read -r name; do
-        case $(sql -e "SHOW FIELDS FROM $view" 2>&1 </dev/null) in
-        *"ERROR 1356"*) printf '%s\n' "$name" ;;
-        esac
+        if fails_with "1356|$outdated" "SHOW FIELDS FROM $view"; then printf '%s\n' "$name"; fi
     done
 }
 
@@ -100,6 +106,15 @@ set -- --protocol=socket --user="$user" --default-character-set=utf8mb4 \
     --skip-extended-insert --no-autocommit --skip-dump-date --max-allowed-packet=1G
 options=$("$dumper" --help)
 case $options in *set-gtid-purged*) set -- "$@" --set-gtid-purged=OFF ;; esac
+
+programs= unreadable=
+for kind in routines events; do
+    if fails_with "$outdated" "SELECT COUNT(*) FROM information_schema.$kind"; then
+        unreadable="${unreadable:+$unreadable and }$kind"
+    else
+        programs="$programs --$kind"
+    fi
+done
 
 views=$(broken_views)
 while IFS= read -r name; do
@@ -155,61 +170,13 @@ if [ "$before" != "$after" ]; then
 fi
 [ -z "$versioned" ] || doubt "the dump lacks the history of $(listed "$versioned"): that" \
     "needs MariaDB 10.11 or later, and no table that is versioned by transaction IDs"
-[ -z "$views" ] || warn "the dump lacks views that refer to something missing:" \
-    "$(listed "$views"). Repair or drop them"
-"""
-
-# A dump replaces all accounts. Those that the image has just made, with the service's passwords
-# and one for its health check, are made again in the same session.
-# An empty password is spelled out, or MySQL expires it and MariaDB keeps that of the dump.
-# With automatic_sp_privileges, the dump's DROP PROCEDURE would revoke the rights it has loaded.
-# An event would change tables that are half loaded.
-# MySQL refuses the system tables of an earlier release, so its own get the rows of the dump.
-_LOAD = r"""
-read_dump() {
-    release=$(sql -e 'SELECT @@version' </dev/null) || kill $$
-    case ${SHOAL_RELEASE:-none}:$release in
-    none:* | *MariaDB* | "${SHOAL_RELEASE:-}:${SHOAL_RELEASE:-}".*) pass_on; return ;;
-    esac
-    LC_ALL=C sed '/^USE `mysql`;$/,/^-- Current Database: /{
-        /^DROP TABLE IF EXISTS `/d
-        s/^CREATE TABLE `/CREATE TABLE IF NOT EXISTS `/
-        s/^-- Dumping data for table \(`.*`\)$/DELETE FROM \1;/
-    }' || kill $$
-}
-own_accounts() {
-    sql -e "SELECT DISTINCT CONCAT(QUOTE(user), '@', QUOTE(host)) FROM mysql.user
-        WHERE host <> '' AND user NOT LIKE 'mysql.%' AND user <> 'mariadb.sys'"
-}
-database=$(setting MARIADB_DATABASE MYSQL_DATABASE)
-again=
-if [ "$user" = root ]; then
-    accounts=$(own_accounts </dev/null)
-    again=$(printf '%s\n' "$accounts" | while IFS= read -r account; do
-        printf 'CREATE USER IF NOT EXISTS %s;\n' "$account"
-        sql -e "/*!80017 SET print_identified_with_as_hex = ON */;
-            SHOW CREATE USER $account; SHOW GRANTS FOR $account" </dev/null || kill $$
-    done | sed -e '/^GRANT PROXY/d' -e 's/;*$/;/' \
-        -e '/^CREATE USER IF NOT EXISTS/!s/^CREATE USER/ALTER USER/' \
-        -e "/^ALTER USER/{/ IDENTIFIED /!s/\`;\$/\` IDENTIFIED BY '';/;}" \
-        -e "/^ALTER USER/s/\(_password'\) REQUIRE /\1 BY '' REQUIRE /")
-    sql -e 'SET GLOBAL max_allowed_packet = 1073741824;
-        SET GLOBAL automatic_sp_privileges = 0' </dev/null
-    [ "$(sql -e 'SELECT @@event_scheduler' </dev/null)" != ON ] ||
-        sql -e 'SET GLOBAL event_scheduler = OFF' </dev/null
-fi
-{
-    [ "$user" != root ] || echo 'SET sql_log_bin = 0;'
-    read_dump
-    printf '\nCOMMIT;\n%s\n' "$again"
-} | sql --binary-mode --comments --max-allowed-packet=1G >/dev/null
-
-if [ "$user" = root ]; then
-    others=$(own_accounts | grep -vxF "$accounts" | tr '\n' ' ')
-    [ -z "$others" ] || warn "these accounts have their passwords of the backup again: $others"
-fi
-if [ -n "$database" ] && [ -z "$(sql --database="$database" -e 'SHOW TABLES')" ]; then
-    warn "database $database is empty: the backup has no tables of that name"
+if [ -n "$unreadable" ]; then
+    doubt "the server cannot read its $unreadable, because its system tables are outdated:" \
+        "set MARIADB_AUTO_UPGRADE=1 for the official image, or run mariadb-upgrade --force." \
+        "The dump may lack $unreadable${views:+, and lacks the views $(listed "$views")}"
+elif [ -n "$views" ]; then
+    warn "the dump lacks views that refer to something missing: $(listed "$views")." \
+        "Repair or drop them"
 fi
 """
 
@@ -222,11 +189,6 @@ set -- "$@" --loose-wsrep-on=OFF --loose-wsrep-provider=none \
     --loose-rpl-semi-sync-master-enabled=OFF --loose-rpl-semi-sync-source-enabled=OFF \
     --read-only=OFF --loose-super-read-only=OFF
 """
-
-
-def _dump_env(beginning: bytes) -> Mapping[str, str]:
-    found = _RELEASE.search(beginning[:_HEADER_BYTES])
-    return {"SHOAL_RELEASE": found[1].decode()} if found else {}
 
 
 def _for_loading(launch: Launch, secret: str) -> Launch:
@@ -245,14 +207,14 @@ def _for_loading(launch: Launch, secret: str) -> Launch:
 
 MYSQL = Database(
     name="MySQL",
-    images=re.compile(r"mysql(-server)?|mariadb|percona(-server)?"),
+    images=re.compile(r"mysql(-server)?|(alpine-)?mariadb(-aria)?|percona(-server)?"),
     variables=("MYSQL_MAJOR", "MARIADB_VERSION"),
     servers=("mysqld", "mariadbd"),
-    markers=("ibdata1", "mysql.ibd"),
+    markers=("ibdata1", "mysql.ibd", "aria_log_control"),
     connect=_CONNECT,
     dump=_SPECIAL_TABLES + EXACT_FLOATS + _WORK_OF_ROOT + _DUMP,
-    load=_LOAD,
-    dump_env=_dump_env,
+    load=LOAD,
+    dump_env=dump_env,
     for_loading=_for_loading,
     stand_alone=_STAND_ALONE,
 )

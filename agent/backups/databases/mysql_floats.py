@@ -70,10 +70,11 @@ _DUMP = r"""
 session="SET NAMES utf8mb4; SET sql_mode = '', time_zone = '+00:00', foreign_key_checks = 0;"
 begin="$session SET wait_timeout = 2000000, net_write_timeout = 86400
     /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */;
+    SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ;
     START TRANSACTION WITH CONSISTENT SNAPSHOT;"
 ask_for_updates() { printf '%s\n' "$queries" | sed '/ LIMIT 1;$/d'; }
 dump_then_ask() {
-    { "$dumper" --routines --events --skip-triggers "$@" || kill $$; } | {
+    { "$dumper" $programs --skip-triggers "$@" || kill $$; } | {
         while IFS= read -r line; do
             printf '%s\n' "$line" >&5
             case $line in "-- Current Database: "*) break ;; esac
@@ -112,7 +113,7 @@ compare_updates() {
 
 dump_exactly() {
     queries=$(float_queries)
-    [ -n "$queries" ] || { "$dumper" --routines --events --triggers "$@"; return; }
+    [ -n "$queries" ] || { "$dumper" $programs --triggers "$@"; return; }
     exec 5>&1
     { echo "$begin SELECT 'begun';"; ask_for_updates; } |
         { sql --quick --unbuffered || kill $$; } | {
@@ -130,4 +131,7 @@ dump_exactly() {
 """
 
 EXACT_FLOATS = _QUERIES + _DUMP
-"""Defines `dump_exactly OPTIONS...`, which runs `$dumper`."""
+"""Defines `dump_exactly OPTIONS...`, which runs `$dumper`.
+
+`$programs` has its options for routines and events.
+"""
