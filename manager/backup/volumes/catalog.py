@@ -13,10 +13,8 @@ from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
 from shoal.model.volume_backups import DUMP
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, MEMBER_IMAGE, MEMBER_OF
 
-MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
-"""The tags of a member's volume, which a restore before the first deploy cannot recognize."""
 _LONGEST_BACKUP = timedelta(hours=1)
 
 
