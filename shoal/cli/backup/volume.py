@@ -171,10 +171,12 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     used = [place for place in places if place.is_claimed]
     if used and all(place.node_id != volume.node for place in used):
         print(f"Its services keep using the volume of that name on {used[0].hostname}.")
-    for place in (place for place in places if place.node_id == volume.node):
-        await judge_services(client, place.services)
-    await volume.wait_for_services()
-    await volume.run_hook(arguments.after, arguments.hook_user)
+    services = next((place.services for place in places if place.node_id == volume.node), ())
+    if arguments.after:  # the hook may be what makes the app work
+        await volume.wait_for_services()
+        await volume.run_hook(arguments.after, arguments.hook_user)
+    await judge_services(client, services)
+    await volume.wait_for_services()  # a manager before 0.6 names no services
     return 0
 
 

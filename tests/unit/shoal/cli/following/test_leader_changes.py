@@ -278,3 +278,19 @@ def test_json_result_of_an_abandoned_rollout_is_unknown(name, fault, code, shoal
     status, output, _ = shoal(row, last_poll(shoal(row)[2], row), fault, 3600)
     result = json.loads(output.splitlines()[0])
     assert (bool(status), result["Result"], result["Code"]) == (True, "unknown", code)
+
+
+def test_volume_restore_judges_services_after_its_hook(shoal, monkeypatch) -> None:
+    steps = []
+
+    async def run_hook(_volume, command, _user) -> None:
+        steps.extend(filter(None, [command]))
+
+    async def judge(_client, _services) -> None:
+        steps.append("verdict")
+
+    monkeypatch.setattr("shoal.cli.backup.host_volume.HostVolume.run_hook", run_hook)
+    monkeypatch.setattr("shoal.cli.backup.volume.judge_services", judge)
+    answers = waiting_commands._held("w1")
+    row = Row("volume restore data saved.backup --after load", api.HOLD_CREATE, answers)
+    assert (shoal(row)[0], steps) == (0, ["load", "verdict"])
