@@ -28,6 +28,7 @@ from manager.apps.intents.rollback import rollback_intent
 from manager.apps.intents.scale import scale_intent
 from manager.apps.intents.update import check_update
 from manager.apps.plan.canary.planning import automatic_notices
+from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import DeployPlan, ObjectStep
@@ -49,6 +50,7 @@ from manager.apps.render.target import Target
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.recording import new_rollout, recording
 from manager.apps.rollout.service_writer import scaling
+from manager.apps.specs.spec_entries import container_of
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import missing_volumes
@@ -128,9 +130,10 @@ class Deployer:
         intent = of_caller(
             self._memory, deploy_intent(self._memory, spec, request), current_caller()
         )
+        checked = await self.with_volumes_checked(intent.app)
         intent = replace(
             intent,
-            app=await pinner.pinned(await self.with_volumes_checked(intent.app)),
+            app=await pinner.pinned(checked, asked_for=_databases_to_upgrade(intent)),
             built=pinner.built(intent.app),
             resolved_tags=pinner.resolved_tags(intent.app),
             sources=dict.fromkeys(intent.app.services, source),
@@ -400,6 +403,12 @@ class Deployer:
                 edits_files=target.edits_files,
             )
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
+
+
+def _databases_to_upgrade(intent: Deploy) -> list[str]:
+    """`--upgrade-data` asks for PostgreSQL's new image, because no update converts the data."""
+    services = intent.app.services.items() if intent.upgrade_data else ()
+    return [name for name, service in services if may_be_postgres(container_of(service.spec))]
 
 
 def _volume_rows(before: View, plan: DeployPlan) -> VolumeRows:

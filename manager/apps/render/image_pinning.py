@@ -5,7 +5,7 @@ service create` does.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -96,12 +96,15 @@ class ImagePinner:
         self._refusals: list[str] = []
         self._app = self._code = ""
 
-    async def pinned(self, app: AppSpec, *, is_update: bool = False) -> AppSpec:
+    async def pinned(
+        self, app: AppSpec, *, is_update: bool = False, asked_for: Collection[str] = ()
+    ) -> AppSpec:
         """Return the app with its images pinned; raise if any image is missing.
 
-        An update decides by itself about images that were rolled back.
+        The services `asked_for` also get images that were rolled back. An update decides by
+        itself about those images.
         """
-        kept = None if is_update else KeptImages(self._view, app.name)
+        kept = None if is_update else KeptImages(self._view, app.name, asked_for)
         self._app = app.name
         # Match by image name: other services may use an image that one service builds.
         keys = {
@@ -188,8 +191,7 @@ class ImagePinner:
     async def _unless_rolled_back(
         self, service: AppService, pin: _Pin, kept: KeptImages
     ) -> _Pin:
-        """`--upgrade-data` asks for the new images, because no update can convert the data."""
-        image = kept.choose(service, pin.image, is_asked_for=self._request.upgrade_data)
+        image = kept.choose(service, pin.image)
         return pin if image == pin.image else await self._pin(service, parse_reference(image))
 
     async def _with_platforms(self, service: AppService, pin: _Pin) -> _Pin:

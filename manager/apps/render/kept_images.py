@@ -1,28 +1,32 @@
 """Keeps a tag from resolving to an image that a user has rolled back. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from manager.apps.compose.app_spec import AppService
 from manager.orchestration.orchestrator.rolled_back_images import rolled_back_images, tag_of
 from manager.view import View
 from shoal.model.apps.updates import update_command
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.defaults import image_of
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import IMAGE_LABEL
 
 
 class KeptImages:
     """Chooses the images of one deploy, and collects the notices."""
 
-    def __init__(self, view: View, app: str) -> None:
+    def __init__(self, view: View, app: str, asked_for: Collection[str]) -> None:
+        self._asked_for = asked_for
         self._app = app
         self._rolled_back = rolled_back_images(view, app)
         self._running = {
             service.spec.name: image_of(service.spec) for service in view.services_of_app(app)
         }
-        self._kept: dict[str, list[AppService]] = {}
+        self._versions = sorted(view.all_keyed(AppVersion, app), key=lambda v: -v.number)
+        self._kept: dict[tuple[str, str], list[AppService]] = {}
         self._taken: list[str] = []
 
-    def choose(self, service: AppService, resolved: str, *, is_asked_for: bool) -> str:
+    def choose(self, service: AppService, resolved: str) -> str:
         """Return the image for a service whose tag points to `resolved`.
 
         A service that is new to the tag gets the digest that the app's other services keep.
@@ -30,9 +34,12 @@ class KeptImages:
         own = self._running.get(service.spec.name, "")
         if resolved not in self._rolled_back or resolved == own:
             return resolved
-        for image in () if is_asked_for else (own, *sorted(self._running.values())):
+        others = [*sorted(self._running.values()), *self._deployed_images(service.spec)]
+        others.sort(key=self._rolled_back.__contains__)
+        for image in () if service.spec.name in self._asked_for else (own, *others):
             if image != resolved and image.startswith(f"{tag_of(resolved)}@"):
-                self._kept.setdefault(resolved, []).append(service)
+                which = "running" if image in self._running.values() else "last deployed"
+                self._kept.setdefault((resolved, which), []).append(service)
                 return image
         self._taken.append(
             f"service {short_name(service.spec)} gets the image of {tag_of(resolved)} that was"
@@ -40,15 +47,28 @@ class KeptImages:
         )
         return resolved
 
+    def _deployed_images(self, spec: ServiceSpec) -> Iterator[str]:
+        """Yield a service's images since its file last changed the tag, newest first.
+
+        After a hotfix or the service's removal, no service may run that tag any more.
+        """
+        for version in self._versions:
+            if (earlier := version.services.get(spec.name)) is None:
+                continue
+            if earlier.labels.get(IMAGE_LABEL) != spec.labels.get(IMAGE_LABEL):
+                return
+            if version.state is VersionState.DEPLOYED:
+                yield image_of(earlier)
+
     def notices(self) -> Iterator[str]:
         yield from self._taken
-        for image, services in self._kept.items():
+        for (image, which), services in self._kept.items():
             keys = sorted(short_name(service.spec) for service in services)
             who = f"services {', '.join(keys)} keep" if keys[1:] else f"service {keys[0]} keeps"
             way = f"set image: {image}"
             if all(service.pull_policy != "never" for service in services):
                 way = f"run `{update_command(self._app, keys)}`, or {way}"
             yield (
-                f"{who} the running image, because {tag_of(image)} points to an image that was"
+                f"{who} the {which} image, because {tag_of(image)} points to an image that was"
                 f" rolled back. To take that image, {way}"
             )

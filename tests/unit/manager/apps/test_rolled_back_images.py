@@ -7,6 +7,7 @@ import pytest
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.specs.spec_entries import with_container
 from manager.control.services import ServiceUpdate
 from manager.orchestration.orchestrator.rolled_back_images import KEPT_PER_TAG, rejecting
 from manager.outdated.check import check_apps, saving
@@ -17,6 +18,7 @@ from shoal.model.changes import Delete
 from shoal.model.defaults import image_of
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
+from tests.unit.manager.apps.test_edit_records import docker_writes
 from tests.unit.manager.apps.test_updates import MIGRATED, contents, update, upgraded
 
 WEB = project(web="web")
@@ -211,3 +213,57 @@ async def test_outdated_marks_the_digest_that_was_rolled_back(shop: AppCluster) 
         (image,) = image_statuses(shop.memory, [APP])
         assert image.tag_moved
         assert image.rejected == ("rolled back" in image.note) == is_rejected
+
+
+@upgraded
+async def test_data_upgrade_asks_only_for_the_image_of_postgres(shop: AppCluster) -> None:
+    document = project(web="web", db="postgres")
+    await shop.deploy(document)
+    shop.moved = {"web": "bad", "postgres": "next"}
+    await shop.deploy(document)
+    await shop.rollback()
+    await shop.deploy(document, upgrade_data=True)
+    assert contents(shop, "web", "db") == ["web", "next"]
+
+
+async def set_hotfix(shop: AppCluster) -> None:
+    await docker_writes(shop, with_container(shop.service("web").spec, image="web:debug"))
+
+
+async def remove_service(shop: AppCluster) -> None:
+    await shop.deploy(project(api="api"), remove_orphans=True)
+
+
+@pytest.mark.parametrize("interrupt", [set_hotfix, remove_service])
+def test_unchanged_tag_returns_to_its_last_deployed_image(interrupt) -> None:
+    @upgraded
+    async def run(shop: AppCluster) -> None:
+        await take_bad_image(shop)
+        await shop.rollback()
+        await interrupt(shop)
+        await shop.deploy(WEB)
+        assert contents(shop, "web") == ["web"]
+        assert "service web keeps the last deployed image" in shop.notices
+
+    run()
+
+
+@upgraded
+async def test_return_to_a_tag_is_no_downgrade_to_its_old_image(shop: AppCluster) -> None:
+    await take_bad_image(shop)
+    await shop.rollback()
+    await shop.deploy(project(web="other:2"))
+    await shop.deploy(WEB)
+    assert contents(shop, "web") == ["bad"]
+    assert "rolled back before" in shop.notices
+
+
+@upgraded
+async def test_service_does_not_inherit_another_rolled_back_image(shop: AppCluster) -> None:
+    await take_bad_image(shop, project(web="web", worker="web"))
+    await docker_rollback(shop)
+    shop.moved = {"web": "worse"}
+    await update(shop, "web")
+    await docker_rollback(shop)
+    await shop.deploy(project(web="web", worker="web", new="web"))
+    assert contents(shop, "web", "worker", "new") == ["web", "bad", "web"]
