@@ -150,13 +150,13 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     service = route_owner(view, service)
     if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
         return _any_port(task)
-    routes, ports = routes_of(service.spec), set()
+    routes, ports = routes_of(service.spec), set[int]()
     for backend in {router.backend for router in routes.routers}:
         options = routes.backends.get(backend)
         if options is not None and not options.get("server", {}).get("url"):
             spec, server = _as_started(service, task, backend, options.get("server", {}))
-            default = _default_port(view, spec, task) if _published(spec) else None
-            ports.add(server.get("port") or default or IMAGE_PORT)
+            port = server.get("port")
+            ports |= {port} if port else _awaited_by_default(view, spec, task)
     if not ports:
         return _any_port(task)
     uses_host_network = is_on_host_network(task_with_network(view, task).spec)
@@ -166,6 +166,19 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         in_update=task.service_id != service.id
         or (service.update is not None and not rolls_back(service)),
     )
+
+
+def _awaited_by_default(view: View, spec: ServiceSpec, task: Task) -> set[int]:
+    """Return the ports that a route without a port may get.
+
+    The image's ports are unknown while the ingress is off. The agent waits only briefly for a
+    second port, so a closed SSH port does not fail the first deploy.
+    """
+    if not (published := _published(spec)):
+        return {IMAGE_PORT}
+    if depends_on_image(published) and view.keyed(ExposedPorts, task.service_id) is None:
+        return {default_port(published), IMAGE_PORT}
+    return {_default_port(view, spec, task) or IMAGE_PORT}
 
 
 def _any_port(task: Task) -> RoutedPorts | None:
