@@ -28,6 +28,7 @@ _VARIANT = re.compile(r"#-(pg|postgres|php|py|python|node|jdk|jre|java)-?#")
 _YEARS = range(2000, 2100)
 _YEAR_AND_MONTH = re.compile(r"\D*\d\d\.0[1-9]\b")
 _LONGEST_TAG = 128
+_SLOW_CHANNELS = ("lts", "stable", "esr")
 _DISTRIBUTIONS = (
     ("jessie", "stretch", "buster", "bullseye", "bookworm", "trixie", "forky", "duke"),
     ("xenial", "bionic", "focal", "jammy", "noble", "resolute"),
@@ -88,6 +89,7 @@ def newer_versions(tag: str, tags: Iterable[str]) -> NewerVersions:
     if (own := _parse(tag)) is None:
         return NewerVersions()
     later = [version for version in map(_parse, tags) if version and _follows(own, version)]
+    later = _without_stray_date(own, later)
     line = [version for version in later if version.shape == own.shape]
     # A tag such as `20250101` is a date, whose every successor has another first number.
     majors = (v.major for v in line if own.major < v.major <= _YEARS.stop)
@@ -98,6 +100,16 @@ def newer_versions(tag: str, tags: Iterable[str]) -> NewerVersions:
         newest=newest.tag if newest else "",
         other_variant=_other_variant(own, later),
     )
+
+
+def _without_stray_date(own: _Version, later: list[_Version]) -> list[_Version]:
+    """Drop a single `20.04` after `5.1`. Several months are a switch to calendar versions."""
+    months = {
+        version.numbers[:2]
+        for version in later
+        if len(str(version.major)) > len(str(own.major)) and _YEAR_AND_MONTH.match(version.tag)
+    }
+    return [v for v in later if len(months) > 1 or v.numbers[:2] not in months]
 
 
 def _newest_in(major: int | None, own: _Version, line: Iterable[_Version]) -> str:
@@ -133,7 +145,7 @@ def _successor_shapes(shape: str) -> Iterator[str]:
             yield from (
                 shape.replace(name, new) for new in releases[releases.index(name) + 1 :]
             )
-    if words[-1][:1].isalpha():
+    if words[-1][:1].isalpha() and words[-1] not in _SLOW_CHANNELS:
         yield "-".join(words[:-1])
 
 
@@ -149,7 +161,7 @@ def _follows(own: _Version, other: _Version) -> bool:
 
 def _is_same_scheme(own: _Version, other: _Version) -> bool:
     """Whether `other` may be a later major version, and not a date or a build number."""
-    may_grow = own.major not in _YEARS and not _YEAR_AND_MONTH.match(other.tag)
+    may_grow = own.major not in _YEARS
     return len(str(other.major)) <= len(str(own.major)) + may_grow
 
 

@@ -83,3 +83,14 @@ def test_overlong_tag_of_a_registry_is_skipped():
 def test_names_and_commit_hashes_are_not_versions(tag):
     assert not is_version(tag)
     assert not any(newer_versions(tag, ["9.9", "pr-13", "7654321"]))
+
+
+def test_switch_to_calendar_versions_is_followed() -> None:
+    """Collabora's releases after 6.4."""
+    newer = newer_versions("6.4.14.3", ["22.05.14.3", "23.05.10.1", "24.04.9.2"])
+    assert (newer.in_next_major, newer.newest) == ("22.05.14.3", "24.04.9.2")
+
+
+@pytest.mark.parametrize("channel", ["lts", "stable", "esr"])
+def test_slow_release_channel_is_no_ended_variant(channel: str) -> None:
+    assert not any(newer_versions(f"2.33.1-{channel}", ["2.35.0", "3.0.0"]))
