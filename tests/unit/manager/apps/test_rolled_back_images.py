@@ -16,7 +16,10 @@ from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.changes import Delete
 from shoal.model.defaults import image_of
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
+from shoal.model.errors import FailedPrecondition
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.test_edit_records import docker_writes
 from tests.unit.manager.apps.test_updates import MIGRATED, contents, update, upgraded
@@ -267,3 +270,69 @@ async def test_service_does_not_inherit_another_rolled_back_image(shop: AppClust
     await docker_rollback(shop)
     await shop.deploy(project(web="web", worker="web", new="web"))
     assert contents(shop, "web", "worker", "new") == ["web", "bad", "web"]
+
+
+def stored_contents(shop: AppCluster) -> list[str]:
+    records = shop.memory.all_keyed(RolledBackImages)
+    return [content_of(image) for record in records for image in record.images]
+
+
+def fail_next_task(shop: AppCluster) -> None:
+    faults = [TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")]
+    shop.start_fault = lambda _: faults.pop() if faults else None
+
+
+@upgraded
+async def test_record_outlasts_a_failed_update_to_its_image(shop: AppCluster) -> None:
+    await take_bad_image(shop)
+    await shop.rollback()
+    fail_next_task(shop)
+    assert not (await update(shop, "web")).succeeded
+    assert stored_contents(shop) == ["bad"]
+
+
+@upgraded
+async def test_record_of_a_failed_rollback_has_only_changed_images(shop: AppCluster) -> None:
+    await take_bad_image(shop, project(web="web", api="api"))
+    fail_next_task(shop)
+    assert not (await shop.rollback()).succeeded
+    assert stored_contents(shop) == ["bad"]
+
+
+@with_canaries
+async def test_record_of_an_abort_has_only_changed_images(cluster: CanaryCluster) -> None:
+    shop, document = cluster.shop, project(web=web("web"), api="api")
+    await shop.deploy(document)
+    shop.moved = {"web": "bad"}
+    await shop.deploy(document, canary=CanaryOptions(share=10))
+    await cluster.decide("abort")
+    assert stored_contents(shop) == ["bad"]
+
+
+@upgraded
+async def test_record_ignores_a_stack_deploy_of_an_earlier_image(shop: AppCluster) -> None:
+    await take_bad_image(shop)
+    await docker_writes(shop, shop.service("web").previous_spec, is_stack=True)
+    assert (contents(shop, "web"), stored_contents(shop)) == (["web"], [])
+
+
+@upgraded
+async def test_update_keeps_a_hotfix_that_a_rollback_has_restored(shop: AppCluster) -> None:
+    await shop.deploy(WEB)
+    for digit in "12":
+        image = f"web:latest@sha256:{digit * 64}"
+        await docker_writes(shop, with_container(shop.service("web").spec, image=image))
+    await docker_rollback(shop)
+    with pytest.raises(FailedPrecondition, match="set outside the Compose file"):
+        await update(shop, "web")
+
+
+@upgraded
+async def test_failed_deploy_is_retried_after_a_rollback_without_changes(shop: AppCluster):
+    await shop.deploy(WEB)
+    shop.moved = {"web": "new"}
+    fail_next_task(shop)
+    assert not (await shop.deploy(WEB)).succeeded
+    assert not (await shop.rollback()).changed
+    await shop.deploy(WEB)
+    assert contents(shop, "web") == ["new"]
