@@ -1,6 +1,7 @@
 """Decides whether a volume is backed up as a dump, and by which container. Pure."""
 
 import posixpath
+import re
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
@@ -13,6 +14,7 @@ from shoal.model.volume_jobs import DumpSource
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 _REDIS_DIRECTORY = "/data"
+_COPIED_UP_TO_0_5 = re.compile(r"(^|/)(alpine-mariadb|mariadb-aria)([:@]|$)")
 
 
 class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,8 +48,8 @@ class Dump(msgspec.Struct, frozen=True):
     """A volume's dump. The data is at `path` in the volume, `directory` in the container.
 
     Attributes:
-        is_optional: the server's process has an unusual name. Releases up to 0.5 save its
-            files, so if this dump fails, the files are a doubted backup and not a failed one.
+        is_optional: releases up to 0.5 do not know the server's process or image, and save its
+            files. So if this dump fails, the files are a doubted backup and not a failed one.
     """
 
     container: str
@@ -106,7 +108,8 @@ def _dumps(volume: str, user: VolumeUser, source: DumpSource) -> Iterator[Dump]:
             if found.format is DumpFormat.REDIS and path != (settings.path or _REDIS_DIRECTORY):
                 continue  # any empty volume looks like that of Redis
             if is_wanted and found.is_alone and path:
-                is_optional = not user.has_usual_server(found.format)
+                was_copied = _COPIED_UP_TO_0_5.search(user.image) is not None
+                is_optional = was_copied or not user.has_usual_server(found.format)
                 yield Dump(user.id, source, found.format, path, found.path, is_optional)
 
 

@@ -183,3 +183,13 @@ def test_label_that_gives_no_volume_a_dump_gets_a_warning() -> None:
     assert not list(
         unmet_labels([user(volumes={"/v": POSTGRES, "/logs": []}, dump="postgres")])
     )
+
+
+@pytest.mark.parametrize(
+    ("image", "is_optional"),
+    [("jc21/mariadb-aria:10", True), ("yobasystems/alpine-mariadb", True), ("mariadb", False)],
+)
+def test_dump_is_optional_for_images_that_earlier_releases_copied(image, is_optional) -> None:
+    files = {"/v": [DataDirectory(DumpFormat.MYSQL, "", is_alone=True)]}
+    dump = choose_dump("/v", [user(image, files, programs=["mysqld"])])
+    assert dump.is_optional is is_optional
