@@ -27,12 +27,15 @@ sql() { psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 -d template1 "$@"
 in_each_database() {
     statements=$(cat)
     databases=$(sql -c "SELECT oid FROM pg_database
-        WHERE datallowconn AND datname <> 'template0'")
+        WHERE datallowconn AND datname <> 'template0' AND datconnlimit <> -2") # -2: invalid
+    status=0
     for database in $databases; do
         name=$(sql -c "SELECT datname FROM pg_database WHERE oid = $database")
         printf '%s\n' "$statements" |
-            PGDATABASE=$name psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@"
+            PGDATABASE=$name psql --no-psqlrc --no-password -qAt -v ON_ERROR_STOP=1 "$@" ||
+            status=$?
     done
+    return $status
 }
 
 sign_in() {
@@ -72,8 +75,9 @@ advise_on_collations() {
     [ "$(sql -c 'SHOW server_version_num')" -ge 150000 ] || return 0
     refresh=$(sql -c "SELECT string_agg(
             format('ALTER DATABASE %I REFRESH COLLATION VERSION;', datname), ' ')
-        FROM pg_database WHERE CASE WHEN datallowconn
-            THEN datcollversion <> pg_database_collation_actual_version(oid) END")
+        FROM pg_database WHERE CASE WHEN datallowconn AND datconnlimit <> -2
+            THEN datcollversion <> pg_database_collation_actual_version(oid) END") ||
+        warn "the collation versions were not checked: the image may lack a database's locale"
     [ -z "$refresh" ] || warn "the image has another collation version than the databases, so" \
         "indexes on text may be wrong. In the container, run \`reindexdb -U $PGUSER --all\`," \
         "which blocks queries meanwhile, and then in psql: $refresh"
@@ -115,7 +119,8 @@ with_properties() {
     pass_on
 }
 trap 'exit 1' TERM
-describe_extensions
+describe_extensions ||
+    warn "the dump lacks the versions of some extensions: a restore uses the image's defaults"
 { pg_dumpall --no-password --no-tablespaces || kill $$; } | with_properties
 """
 

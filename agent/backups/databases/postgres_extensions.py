@@ -75,7 +75,9 @@ while IFS= read -r first_line; do
     case $first_line in '-- Extension: '*) ;; *) break ;; esac
     described="$described${{described:+,}}${{first_line#*: }}"
 done
-extensions=$(PGCLIENTENCODING=UTF8 sql -v upgrade="${{SHOAL_UPGRADE:-}}" <<END
+extensions=
+[ -z "$described" ] ||
+    extensions=$(PGCLIENTENCODING=UTF8 sql -v upgrade="${{SHOAL_UPGRADE:-}}" <<END
 SET standard_conforming_strings = on;
 SELECT encode(convert_to(jsonb_agg(needed)::text, 'UTF8'), 'hex') FROM (
     SELECT jsonb_strip_nulls(CASE WHEN e ->> 'version' <> default_version
