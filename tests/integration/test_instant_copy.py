@@ -1,15 +1,17 @@
 """A copy of one instant has the files as they were during the pause."""
 
+import mmap
 import os
 import shutil
 import stat
 import subprocess
+from collections.abc import Callable, Iterator
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
 import pytest
 
-from agent.backups.files import instant_copy
+from agent.backups.files import instant_copy, settled_files
 from agent.backups.files.instant_copy import InstantCopy
 from shoal.model.errors import FailedPrecondition
 
@@ -39,14 +41,18 @@ def check_same(volume: Path, copy: Path) -> None:
     subprocess.run(["diff", "--recursive", "--no-dereference", volume, copy], check=True)
 
 
-async def test_copy_has_the_changes_up_to_the_pause(volume: Path) -> None:
+async def check_copy_after(volume: Path, last_change: Callable[[], object]) -> None:
     @asynccontextmanager
     async def paused():
-        change(volume)
+        last_change()
         yield
 
-    await InstantCopy(volume, volume.with_name("copy")).make(paused)
-    check_same(volume, volume.with_name("copy"))
+    await InstantCopy(volume, copy := volume.with_name("copy")).make(paused)
+    check_same(volume, copy)
+
+
+async def test_copy_has_the_changes_up_to_the_pause(volume: Path) -> None:
+    await check_copy_after(volume, lambda: change(volume))
 
 
 async def test_copy_that_cannot_catch_up_pauses_nothing(volume: Path, monkeypatch) -> None:
@@ -67,3 +73,54 @@ async def test_holes_stay_and_pipes_and_devices_are_not_read(volume: Path) -> No
     assert (copy / "table").stat().st_blocks < 1000
     assert (copy / "pipe").is_fifo()
     assert (copy / "null").is_char_device()
+
+
+@pytest.fixture
+def mapping(volume: Path) -> Iterator[mmap.mmap]:
+    with (volume / "table").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
+        yield mapped
+
+
+async def test_copy_has_writes_through_a_mapping(volume: Path, mapping, monkeypatch) -> None:
+    """Only the first write to a page changes the file's times."""
+    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    mapping.write(b"n")
+    await check_copy_after(volume, lambda: mapping.write(b"ew"))
+
+
+async def test_copy_has_a_directory_that_replaced_another(volume: Path, monkeypatch) -> None:
+    """A rename changes no time of the files in the directory."""
+    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    (volume / "linked/1").write_text("new")
+    shutil.copystat(volume / "dropped/1", volume / "linked/1")
+
+    def swap() -> None:
+        (volume / "dropped").rename(volume / "former")
+        (volume / "linked").rename(volume / "dropped")
+
+    await check_copy_after(volume, swap)
+
+
+async def test_copy_writes_through_no_link_of_an_earlier_pass(volume: Path) -> None:
+    (volume / "link").symlink_to(outside := volume.with_name("outside"))
+
+    def replace_link() -> None:
+        (volume / "link").unlink()
+        (volume / "link").mkdir()
+        (volume / "link/1").write_text("new")
+
+    await check_copy_after(volume, replace_link)
+    assert (outside / "1").read_text() == "old"
+
+
+async def test_unchanged_file_is_not_copied_during_the_pause(volume: Path, monkeypatch) -> None:
+    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    copy, earlier = volume.with_name("copy") / "linked/1", volume.with_name("earlier")
+    await check_copy_after(volume, lambda: earlier.hardlink_to(copy))
+    assert copy.samefile(earlier)
+
+
+async def test_copy_keeps_hard_links_that_changed_between_passes(volume: Path) -> None:
+    (volume / "twin").hardlink_to(volume / "table")
+    await check_copy_after(volume, lambda: (volume / "twin").write_text("new"))
+    assert (volume.with_name("copy") / "twin").stat().st_nlink == 2

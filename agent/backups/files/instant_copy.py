@@ -8,7 +8,6 @@ import asyncio
 import os
 import shutil
 import stat
-import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from functools import partial
@@ -17,6 +16,7 @@ from subprocess import DEVNULL, PIPE
 
 from agent.backups.databases.detection import below
 from agent.backups.files.other_files import remove
+from agent.backups.files.settled_files import settled_files, stamp_of
 from agent.backups.files.snapshots import view_of
 from agent.backups.guards import check_room, guarded
 from agent.backups.scripts import last_lines
@@ -30,8 +30,6 @@ PAUSE_SECONDS = 5.0
 _REHEARSALS = 3
 _REHEARSED_SHARE = 0.4
 """A pass without a pause must first end within this share of the limit."""
-_WRITE_NS = 2 * 10**9
-"""A write stamps its file with a coarse clock, and before its data arrives."""
 _USABLE_SPACE = 0.8
 _COPY = ("cp", "--archive", "--update", "--remove-destination", "--reflink=auto", "-T", "--")
 
@@ -42,7 +40,7 @@ class InstantCopy:
     def __init__(self, volume: Path, target: Path) -> None:
         self._volume = volume
         self._target = target
-        self._since_ns = 0
+        self._settled = set[int]()
 
     async def make(self, paused: Callable[[], AbstractAsyncContextManager[None]]) -> None:
         """Copy the files, or raise. No pause begins that is likely to reach its limit."""
@@ -52,7 +50,7 @@ class InstantCopy:
             raise ResourceExhausted("the node's disk has no room for a copy of the volume")
         too_slow = "it would pause the service for too long"
         async with guarded(partial(check_room, self._target, "a copy of the volume")):
-            await self._update(Rank.BACKGROUND)
+            await self._prepare(Rank.BACKGROUND)
             if not await self._catches_up():
                 raise FailedPrecondition(too_slow)
             try:
@@ -65,17 +63,21 @@ class InstantCopy:
 
     async def _catches_up(self) -> bool:
         for _ in range(_REHEARSALS):
-            began = monotonic()
-            await self._update(Rank.URGENT)
-            if monotonic() - began < PAUSE_SECONDS * _REHEARSED_SHARE:
+            if await self._prepare(Rank.URGENT) < PAUSE_SECONDS * _REHEARSED_SHARE:
                 return True
         return False
 
+    async def _prepare(self, rank: Rank) -> float:
+        """Make a pass without a pause. Return the seconds that a pause would have taken."""
+        settled = await asyncio.to_thread(settled_files, self._volume, self._settled)
+        began = monotonic()
+        await self._update(rank)
+        self._settled = settled
+        return monotonic() - began
+
     async def _update(self, rank: Rank) -> str:
         """Copy what has changed. Return any error: files may vanish until the pause."""
-        began = time.time_ns() - _WRITE_NS
         await asyncio.to_thread(self._remove_outdated)
-        self._since_ns = began
         views = (*view_of(self._volume, "ro"), *view_of(self._target, "rw"))
         async with (
             ranked_program(rank) as ranked,
@@ -99,14 +101,15 @@ class InstantCopy:
             try:
                 with below(self._volume, path) as directory:
                     for copy in list(copies.iterdir()):
+                        inner = os.path.join(path, copy.name)
                         if stat.S_ISDIR(copy.lstat().st_mode):
-                            pending.append(os.path.join(path, copy.name))
-                        elif not self._is_current(copy, directory):
+                            pending.append(inner)
+                        elif not self._is_current(copy, inner, directory):
                             copy.unlink()
             except (FileNotFoundError, NotADirectoryError):
                 remove(copies)
 
-    def _is_current(self, copy: Path, directory: int) -> bool:
+    def _is_current(self, copy: Path, path: str, directory: int) -> bool:
         try:
             original = os.lstat(copy.name, dir_fd=directory)
         except FileNotFoundError:
@@ -116,4 +119,4 @@ class InstantCopy:
             copied.st_size,
             copied.st_mtime_ns,
         )
-        return is_same and original.st_ctime_ns < self._since_ns
+        return is_same and stamp_of(path, original) in self._settled

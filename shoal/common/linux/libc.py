@@ -37,6 +37,7 @@ _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
 _KEEP_SIZE, _PUNCH_HOLE = 0x1, 0x2
+_WRITE_AND_WAIT = 0x7
 _MAX_ERROR, _UNSYNCHRONIZED_ERROR = 3, 16_000_000
 
 StrPath = str | os.PathLike[str]
@@ -126,6 +127,12 @@ def reserve_space(descriptor: int, offset: int, length: int) -> None:
     """Allocate a range of a file. Unlike `os.posix_fallocate`, this never writes to it."""
     span = ctypes.c_int64(offset), ctypes.c_int64(length)
     check(LIBC.fallocate64(descriptor, 0, *span), "fallocate")
+
+
+def write_back(descriptor: int) -> None:
+    """Write a file's dirty pages. Unlike `fsync`, this costs nothing if it has none."""
+    whole = ctypes.c_int64(0), ctypes.c_int64(0)
+    check(LIBC.sync_file_range(descriptor, *whole, _WRITE_AND_WAIT), "sync_file_range")
 
 
 def sync_file_system(directory: StrPath) -> None:
