@@ -112,18 +112,33 @@ class VolumeBackup:
             await self._survey.users(),
         )
         content, dump = SnapshotContent(labels=labels), None
+        was_changing = False
         try:
             if dump := self._choose_dump(users):
+                was_changing = self._starts_or_stops(dump)
                 return await self._save_with_dump(dump, users, labels)
         except _DumpFailed as error:
             is_optional = dump is not None and dump.is_optional
             if not (is_optional or self._job.falls_back):
                 raise
+            is_changing = was_changing or (dump is not None and self._starts_or_stops(dump))
+            if is_changing and not (is_optional or self._job.is_retry):
+                raise FailedPrecondition(
+                    f"{error} (its task was starting or stopping; Shoal tries again)"
+                ) from error
             return content, await self._fall_back(content, str(error), is_optional=is_optional)
         self._doubts += dump_choice.unmet_labels(users)
         if not self._has_snapshots:
             self._doubts += dump_choice.file_copy_warnings(self._in_use(users), users)
         return content, await self._save_files(users, content)
+
+    def _starts_or_stops(self, dump: Dump) -> bool:
+        try:
+            container = self._engine.find(dump.container)
+        except NotFound:
+            return True
+        is_starting = container.health is not None and container.health.status == "starting"
+        return is_starting or container.record.stopped_by_hand
 
     @property
     def _has_snapshots(self) -> bool:

@@ -18,19 +18,23 @@ _ATTEMPTS, _RETRY_SECONDS = 120, 0.5
 async def paused(
     engine: Engine, writers: Callable[[], Sequence[Container]]
 ) -> AsyncIterator[None]:
-    """Pause the containers during the block; raise if one of them runs at its end."""
+    """Pause the containers during the block; raise if one of them ran meanwhile."""
 
     async def resume(container: str) -> None:
         await uninterrupted(_resume(engine, container))
 
     async with AsyncExitStack() as stack:
-        for container in writers():
+        for container in (containers := writers()):
             check_running(container)  # a user's own pause must last
+            if container.state.stop:  # a pause would use up its grace period
+                raise Conflict("a container on the volume is stopping")
             stack.push_async_callback(resume, container.id)
             await uninterrupted(_pause(engine, container))
         yield
-        if any(container.state.status != "paused" for container in writers()):
-            raise Conflict("a container started on the volume meanwhile")
+        # A stop resumes the processes, and the status stays `paused` until they have ended.
+        states = (container.state for container in (*containers, *writers()))
+        if any(state.status != "paused" or state.stop for state in states):
+            raise Conflict("a container started or stopped on the volume meanwhile")
 
 
 async def resume_left_over(engine: Engine) -> None:

@@ -1,5 +1,9 @@
 """What a restore checks, and what it has found. An `AppRestore` can get no new field."""
 
+from collections.abc import Mapping
+
+from msgspec import field
+
 from shoal.model.api.apps import ServiceFailure
 from shoal.model.objects import KeyedObject
 
@@ -14,6 +18,8 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
         clients: the full names of the services that restart after the restored ones.
         started: the services that the restore has restarted, which a new leader only judges.
         failures: the services that do not work on the restored data.
+        failed_on: by volume, the full names of its services that failed after this or an
+            earlier restore, and that no backup has found working since.
     """
 
     table = "restore-check"
@@ -22,3 +28,4 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     clients: tuple[str, ...] = ()
     started: tuple[str, ...] = ()
     failures: tuple[ServiceFailure, ...] = ()
+    failed_on: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

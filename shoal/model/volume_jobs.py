@@ -35,7 +35,8 @@ class BackupJob(FullJSON, frozen=True, kw_only=True):
     """Back up a volume. Only tasks in `sources` run a dump command.
 
     `falls_back`: save the files if the dump fails. Managers that would not read
-    `BackedUp.dump_error` do not set it.
+    `BackedUp.dump_error` do not set it. For a task that starts or stops, that also takes
+    `is_retry`: the previous attempt has failed.
     """
 
     volume: str
@@ -43,6 +44,7 @@ class BackupJob(FullJSON, frozen=True, kw_only=True):
     tags: Mapping[str, str] = field(default_factory=dict)
     sources: tuple[DumpSource, ...] = ()
     falls_back: bool = False
+    is_retry: bool = False
 
 
 class DumpLoader(FullJSON, frozen=True, kw_only=True):

@@ -1,6 +1,7 @@
 """Real databases that Shoal cannot dump, or whose server has another name, are backed up."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -87,3 +88,17 @@ def test_empty_dump_and_paused_container_fail_with_their_files_saved(app: Databa
     seen = app.cluster.docker(HOST, *events)
     assert "healthy" in seen
     assert "status: unhealthy" not in seen
+
+
+def test_dump_of_a_task_that_is_replaced_saves_no_files(app: DatabaseApp) -> None:
+    dump = "echo rows; if [ -e /tmp/slow ]; then touch /tmp/dumping; sleep 600; fi"
+    labels = {"shoal.backup.dump": dump, "shoal.backup.restore": "cat"}
+    app.deploy(engines.SQLITE, deploy={"labels": labels})
+    app.back_up()
+    app.inside("touch /tmp/slow")
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(app.back_up, status=1)
+        eventually(lambda: app.inside("ls /tmp"), lambda names: "dumping" in names)
+        app.cluster.docker(HOST, "service", "update", "-d", "--force", f"{app.name}_db")
+    assert re.search("dump .* failed .* starting or stopping", backup.result())
+    assert "(files" not in app.shoal("app", "backups", app.name)

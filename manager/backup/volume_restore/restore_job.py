@@ -50,7 +50,7 @@ from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, SnapshotContent
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
 _REPORT_SECONDS = 60.0
@@ -283,6 +283,8 @@ class RestoreJob:
         found = (s for s in await repository.snapshots() if s.id.startswith(volume.snapshot))
         if (snapshot := next(found, None)) is None:
             raise NotFound(f"the backup of volume {volume.repository} has been deleted")
+        if self._swap and (doubt := snapshot.tags.get(DOUBT)):  # its plan reads no snapshots
+            await self._warn((f"the backup of volume {volume.name} may be damaged: {doubt}",))
         labels = dict(SnapshotContent.of(snapshot.tags).labels)
         if APP_LABEL in labels or self._restore.app != self._restore.from_app:
             labels[APP_LABEL] = self._restore.app

@@ -79,12 +79,14 @@ def start_restore(
         restore = replace(restore, destination=source.destination, sealed=sealed)
     changes = (put(view, restore), *requesting(view, restore, request))
     if restoration.clients is not None:
+        earlier = view.keyed(RestoreCheck, app)
         check = RestoreCheck(
             id=RestoreCheck.id_for(app),
             created_at=now,
             run=restore.run,
             skip_data_check=request.skip_data_check,
             clients=restoration.clients.names,
+            failed_on=earlier.failed_on if earlier is not None else {},
         )
         changes += (put(view, check),)
     return Group(changes, "restore requested"), restore_status(restore)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 from functools import partial
+from itertools import compress
 
 from msgspec.structs import replace
 
@@ -85,11 +86,15 @@ class RestoreVerdict:
     async def run(self) -> None:
         """Raise `FailedPrecondition` unless the app works."""
         left, failures = list(self._names), list[ServiceFailure]()
+        failed = set[str]()
         while left and not failures:
             due = [name for name in left if self._awaited_by(name).isdisjoint(left)]
             left = [name for name in left if name not in due]
             started = [name for name in due if await self._start(name)]
-            failures += filter(None, await run_all(map(self._judge, started)))
+            verdicts = await run_all(map(self._judge, started))
+            failures += filter(None, verdicts)
+            failed.update(compress(started, verdicts))
+        await self._record(partial(self._with_failed_users, failed))
         if not (failures := failures or await self._unanswered()):
             return
         kept = tuple(replace(f, message=f.message[:MAX_MESSAGE]) for f in failures[:_NAMED])
@@ -101,6 +106,13 @@ class RestoreVerdict:
             )
         reasons = "; ".join(f"{failure.service}: {failure.message}" for failure in kept)
         raise FailedPrecondition(f"not all services work after the restore: {reasons}")
+
+    def _with_failed_users(self, failed: set[str], check: RestoreCheck) -> RestoreCheck:
+        by_volume = dict(check.failed_on)
+        for volume in self._restore.volumes:
+            users = (service.spec.name for service in services_using(self._view, volume.volume))
+            by_volume[volume.name] = tuple(sorted(failed.intersection(users)))
+        return replace(check, failed_on={name: own for name, own in by_volume.items() if own})
 
     def _service(self, name: str) -> Service | None:
         """Return a service, unless a user has stopped or removed it."""

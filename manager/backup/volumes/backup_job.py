@@ -19,6 +19,7 @@ from manager.backup.volumes.catalog import (
     snapshot_tags,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
+from manager.backup.volumes.failed_data import restore_doubt, trusting
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import followers, is_database, member_group
@@ -56,7 +57,7 @@ from shoal.model.volume_backups import (
     VolumeSchedule,
 )
 from shoal.model.volume_jobs import BackedUp
-from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, MEMBER_IMAGE, MEMBER_OF
+from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, DOUBT, MEMBER_IMAGE, MEMBER_OF
 
 _log = structlog.get_logger(__name__)
 
@@ -199,14 +200,16 @@ class BackupJob:
         if not is_known and not (begun.order and begun.order.fresh):
             await self._check_displaces_nothing(repository, origin)
         run = self._run_of(begun)
-        tags = (
-            snapshot_tags(volume, tools.cluster_id, run.run, run.reason) | self._member_tags()
-        )
-        tags |= REQUESTED if run.is_requested else {}
+        doubt = restore_doubt(tools.memory, volume, began_at)
+        tags = self._tags(run, doubt)
         await self._start.wait(volume.key)
-        falls_back = may_fall_back(tools.memory, self._schedule, volume, began_at)
         done = await tools.node_jobs.back_up(
-            volume.node_id, volume.volume, repository, tags, falls_back=falls_back
+            volume.node_id,
+            volume.volume,
+            repository,
+            tags,
+            falls_back=may_fall_back(tools.memory, self._schedule, volume, began_at),
+            is_retry=begun.failures > 0,
         )
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
         if done.dump_error:
@@ -223,7 +226,8 @@ class BackupJob:
         await self._end(
             begun,
             lambda: [
-                *self._doubting(began_at, done.doubts),
+                *self._doubting(began_at, (*done.doubts, doubt) if doubt else done.doubts),
+                *(() if doubt else trusting(tools.memory, volume)),
                 *self._leading(run, done),
                 *(saving() if run.is_requested else ()),  # retention keeps no other
             ],
@@ -236,6 +240,12 @@ class BackupJob:
             warning="; ".join(done.warnings)[:MAX_MESSAGE],
             **({} if is_same_storage else unverified),
         )
+
+    def _tags(self, run: DatabaseBackup, doubt: str) -> dict[str, str]:
+        tags = snapshot_tags(self._volume, self._tools.cluster_id, run.run, run.reason)
+        tags |= REQUESTED if run.is_requested else {}
+        tags |= {DOUBT: doubt} if doubt else {}
+        return tags | self._member_tags()
 
     def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:
         """Return the backup that the snapshot belongs to. Files join that of their database."""

@@ -97,6 +97,7 @@ class NodeJobs:
         *,
         as_files: bool = False,
         falls_back: bool = False,
+        is_retry: bool = False,
     ) -> BackedUp:
         """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
 
@@ -108,7 +109,12 @@ class NodeJobs:
             AsyncExitStack() as request,
         ):
             job = BackupJob(
-                volume=volume, access=access, tags=tags, sources=sources, falls_back=falls_back
+                volume=volume,
+                access=access,
+                tags=tags,
+                sources=sources,
+                falls_back=falls_back,
+                is_retry=is_retry,
             )
             result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
         if (done := result.backed_up) is None:

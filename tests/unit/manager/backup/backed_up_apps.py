@@ -179,7 +179,7 @@ class Disks:
             raise FailedPrecondition("input/output error")
 
     async def back_up(
-        self, node, volume, repository, tags, *, as_files=False, falls_back=False
+        self, node, volume, repository, tags, *, as_files=False, falls_back=False, **_
     ):
         time, data = self._manager.clock.now(), self.contents[node, volume]
         await self._work(volume)

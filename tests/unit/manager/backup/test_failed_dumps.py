@@ -3,6 +3,7 @@
 import asyncio
 import re
 
+from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.status import backup_status
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreRequest
@@ -10,6 +11,7 @@ from shoal.model.formats.wording import utc_text
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.defined_apps import back_up_shop, defined_apps, with_place
 from tests.unit.manager.backup.migrating_app import with_shop
+from tests.unit.manager.backup.test_restore_verdict import crash_on_old_data, effects
 
 DENIED = "the dump of service db failed: access denied"
 
@@ -103,3 +105,38 @@ async def test_restore_with_deploy_names_last_good_backup_without_the_old_store(
         (good,) = re.findall(r"--deploy --backup (\S+)`, with the same --from", caution)
         assert (await new.recover(backup=good)).succeeded
         assert new.apps.content("shop_db") == "rows"
+
+
+@simulated
+async def test_data_that_failed_its_restore_displaces_no_good_backup(apps):
+    await apps.deploy(app_with("data"))
+    apps.write(shop_data="old")
+    await apps.schedule(retention=Retention(hourly=2, daily=0, weekly=0, monthly=0))
+    (broken,) = await apps.call(apps.handlers.list_scheduled)
+    apps.write(shop_data="good")
+    await asyncio.sleep(HOUR)
+    crash_on_old_data(apps)
+    assert (await apps.restore(backup=broken.id, skip_backup=True)).error
+    await asyncio.sleep(10 * MINUTE)
+    assert apps.states() == {"shop_data": "damaged"}
+
+    await apps.manager.write(*stopping(apps.memory, apps.cluster.service("data"), apps.now()))
+    await asyncio.sleep(3 * HOUR)
+    assert "good" in apps.storage.repositories["shop_data"].contents
+    assert "Its last good backup is of" in await effects(apps)
+
+    apps.cluster.start_fault = lambda _: None
+    await apps.deploy(app_with("data", image="fixed"))
+    await asyncio.sleep(HOUR)
+    await apps.manager.write(*stopping(apps.memory, apps.cluster.service("data"), apps.now()))
+    await apps.back_up()
+    assert apps.states() == {"shop_data": "ok"}
+
+
+@with_shop
+async def test_rollback_with_data_warns_about_a_doubted_backup(shop):
+    shop.apps.disks.doubts = ("a table was written to",)
+    await shop.update()
+    shop.apps.disks.doubts = ()
+    assert (await shop.roll_back()).succeeded
+    assert "a table was written to" in " ".join((await shop.apps.restored()).steps)

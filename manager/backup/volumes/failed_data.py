@@ -1,0 +1,42 @@
+"""Doubts the backups of restored data on which a service has failed, until it works. Pure.
+
+Without the doubt, these backups would count as good ones, and displace those that are.
+"""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.volumes.coverage import AppVolume
+from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.view import View, is_stopped
+from shoal.model.changes import Change, Update
+from shoal.model.defaults import update_rule
+from shoal.model.objects import Service
+from shoal.model.restore_checks import RestoreCheck
+
+
+def restore_doubt(view: View, volume: AppVolume, now: datetime) -> str:
+    """Return the doubt about a backup that begins now, or ""."""
+    check = view.keyed(RestoreCheck, volume.app)
+    names = check.failed_on.get(volume.name, ()) if check is not None else ()
+    for service in filter(None, map(view.service_named, names)):
+        if not _works(view, service, now):
+            return f"service {service.spec.name} failed on this data after its restore"
+    return ""
+
+
+def trusting(view: View, volume: AppVolume) -> list[Change]:
+    """Return the change after a backup without that doubt, so that no later one gets it."""
+    check = view.keyed(RestoreCheck, volume.app)
+    if check is None or volume.name not in check.failed_on:
+        return []
+    others = {name: users for name, users in check.failed_on.items() if name != volume.name}
+    return [Update(replace(check, failed_on=others))]
+
+
+def _works(view: View, service: Service, now: datetime) -> bool:
+    tasks, monitor = readiness_of(view, service), update_rule(service.spec).monitor
+    if is_stopped(view, service) or not tasks.is_ready:
+        return False
+    return all(task.reported_at + monitor <= now for task in tasks.running)
