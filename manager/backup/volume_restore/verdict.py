@@ -21,6 +21,7 @@ from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
+from manager.control.waking import waking
 from manager.lifecycle.early_exits import DEPENDENCY_START
 from manager.lifecycle.ended_services import is_server
 from manager.orchestration.orchestrator.fallback import has_working_tasks
@@ -142,6 +143,7 @@ class RestoreVerdict:
             for task in (*tasks.running, *tasks.coming):
                 await write("restore", partial(self._replacing, name, task.id))
         await write("restore", partial(self._filling, name))
+        await write("restore", partial(self._waking, service))
         await self._record(lambda check: replace(check, started=(*check.started, name)))
         return True
 
@@ -168,6 +170,10 @@ class RestoreVerdict:
             return ()
         now, ids = self._tools.clock.now(), self._tools.operations.ids
         return starting_again(self._view, service, now, ids, completed=False)
+
+    def _waking(self, service: Service) -> Sequence[Change]:
+        now = self._tools.clock.now()
+        return waking(self._view, service.id, "its app was restored", now).changes
 
     async def _judge(self, name: str) -> ServiceFailure | None:
         view, since, is_announced = self._view, self._tools.clock.now(), False

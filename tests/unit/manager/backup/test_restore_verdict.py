@@ -5,13 +5,14 @@ import asyncio
 import pytest
 
 from manager.apps.rollout.service_stops import stopping
+from manager.replicas import is_asleep, rescaling
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import TaskStatus
 from shoal.model.shoal_labels import CHECK_DATA
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import EXIT, after, project
-from tests.unit.manager.apps.canary_cluster import report_abilities
+from tests.unit.manager.apps.canary_cluster import report_abilities, turn_on_ingress
 from tests.unit.manager.apps.database_nodes import DATA, HOME
 from tests.unit.manager.apps.test_container_data import Nodes
 from tests.unit.manager.backup.backed_up_apps import MINUTE, NODES, app_with, simulated
@@ -91,6 +92,17 @@ async def test_new_leader_reports_the_crash_and_a_deploy_fixes_it(apps) -> None:
     assert EXIT in (await apps.restored()).error
     apps.cluster.start_fault = lambda _: None
     await apps.deploy(app_with("data", image="fixed"))
+
+
+@simulated
+async def test_sleeping_service_is_woken_and_judged(apps) -> None:
+    await turn_on_ingress(apps.manager)
+    await backed_up(apps, {"x-shoal-domain": "shop.test:80", "x-shoal-scale": {"min": 0}})
+    service = apps.cluster.service("data")
+    await apps.manager.write(*rescaling(apps.memory, service, 0, "idle", apps.now()))
+    assert is_asleep(apps.memory, service)
+    crash_on_old_data(apps)
+    assert f"data: {EXIT}" in (await apps.restore()).error
 
 
 @simulated
