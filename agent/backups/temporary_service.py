@@ -22,6 +22,7 @@ from agent.backups.loading_container import (
     with_env,
 )
 from agent.backups.scripts import (
+    Script,
     ScriptFailed,
     last_lines,
     launch_of,
@@ -169,6 +170,8 @@ class TemporaryService:
         has_failed = self.checks_health and not container.state.running
         if has_failed or not self.database.is_supervised(launch_of(container)):
             return container
+        if await self._lacks(container, self.database.entrypoint):
+            return container  # its command may only be slow
         name, service = self.database.name, self._loader.service
         self.bypassed = (
             f"{name} ran without the command of service {service}, which started no server"
@@ -177,6 +180,15 @@ class TemporaryService:
         self._report(Delay(f"starting {name} without the command of service {service}"))
         await remove_loader(self._engine, self._id)
         return await self._start(volume, staged)
+
+    async def _lacks(self, container: Container, program: str) -> bool:
+        """Whether a running container lacks a program; False once it has exited."""
+        title, text = f"the search for {program}", f"command -v {program} >/dev/null"
+        try:
+            await Script(self._engine.execs, container, title, text, {}).run()
+        except (FailedPrecondition, Conflict, NotFound):
+            return container.state.running
+        return False
 
     async def _report_delay(self, container: Container) -> None:
         step = f"waiting for the server in a temporary {self._loader.service} without a network"

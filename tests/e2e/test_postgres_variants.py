@@ -126,6 +126,19 @@ def test_dump_loads_without_a_start_script_that_needs_the_network(db, otherwise)
     assert db.ask("TABLE notes") == ["1"]
 
 
+def test_load_waits_for_a_slow_start_script_that_it_cannot_leave_out(db):
+    script = "[ -e /sys/class/net/eth0 ] || sleep 25; exec entrypoint postgres"
+    engine = variants.derived(variants.official(15), "slow:1", "RUN rm /usr/bin/docker-entry*")
+    db.deploy(engine, entrypoint=["sh", "-c", script])
+    db.ask(NOTES)
+    db.back_up()
+    db.ask("DROP TABLE notes")
+
+    db.restore()
+
+    assert db.ask("TABLE notes") == ["1"]
+
+
 @pytest.mark.parametrize(("old", "new"), [(13, 17), (17, 18)])
 def test_role_grants_survive_an_upgrade_and_a_restore_with_another_superuser(db, old, new):
     db.deploy(variants.official(old))

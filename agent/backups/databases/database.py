@@ -79,6 +79,7 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
         is_supervised: whether a launch has a program before the server, which may need the
             network, and which `without_supervisor` can leave out.
         without_supervisor: returns a launch of only the server, on the given data directory.
+        entrypoint: the program that `without_supervisor` needs in the image.
         stand_alone: changes `"$@"`, the arguments of a temporary server, so that it joins no
             cluster, follows no primary and accepts writes; see `wrappers`.
     """
@@ -97,6 +98,7 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
     for_loading: Callable[[Launch, str], Launch] = lambda launch, _: launch
     is_supervised: Callable[[Launch], bool] = lambda _: False
     without_supervisor: Callable[[Launch, str], Launch] = lambda launch, _: launch
+    entrypoint: str = ""
     stand_alone: str = ""
 
     def script(self, work: str) -> str:

@@ -286,4 +286,5 @@ POSTGRES = Database(
     for_loading=_for_loading,
     is_supervised=_is_supervised,
     without_supervisor=_without_supervisor,
+    entrypoint=_ENTRYPOINT,
 )
