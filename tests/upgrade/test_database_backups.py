@@ -1,6 +1,7 @@
 """Backups of real PostgreSQL by 0.5.0, while its node is older than the manager, and later."""
 
 import re
+import subprocess
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -11,6 +12,7 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.database_images import import_postgres
 from tests.e2e.test_data_upgrade import WRITE, WRITES
 from tests.e2e.upgraded_database import UPGRADE, Shop
+from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, take
 from tests.upgrade.versions import TODAY, Version
@@ -51,6 +53,13 @@ def test_backups_and_restores_report_the_truth_with_an_old_node(shop, tmp_path) 
 
     take(shop.cluster, "m1", TODAY, manager="m1")
     shop.declare(18)
+    # The store says "ready" also before the worker has connected to the new manager.
+    command = (*shop.cluster.shoal, "-H", shop.cluster.hosts["m1"]["docker_host"])
+    dry_run = (*command, *UPGRADE, *project, "--no-backup", "--dry-run")
+    eventually(
+        lambda: subprocess.run(dry_run, capture_output=True, check=False),
+        lambda done: not done.returncode,
+    )
     shop.shoal(*UPGRADE, *project, "--no-backup")
     shop.sql(WRITE)
     assert re.search("dump .* ok", shop.shoal(*BACK_UP))
