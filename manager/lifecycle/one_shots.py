@@ -21,6 +21,7 @@ from shoal.model.capabilities import Capability
 from shoal.model.defaults import endpoint_of
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service, Task
+from shoal.model.restore_checks import RestoreCheck
 from shoal.model.run_options import address_ports
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.service import ServiceSpec
@@ -47,6 +48,7 @@ def becomes_job(view: View, service: Service, tasks: Iterable[Task], now: dateti
         and _is_from_rollout(view, service)
         and not is_reachable(service.spec)
         and not is_certain_member(view, service)
+        and not is_restored_server(view, service)
     )
 
 
@@ -109,6 +111,12 @@ def is_reachable(spec: ServiceSpec) -> bool:
     routes = routes_of(spec)
     has_ports = endpoint_of(spec).ports or address_ports(spec.labels)
     return bool(has_ports or routes.routers or routes.backends)
+
+
+def is_restored_server(view: View, service: Service) -> bool:
+    """Whether the service ran before a restore that has not succeeded, so it must run again."""
+    check = view.keyed(RestoreCheck, app_of(service.spec.labels))
+    return check is not None and service.spec.name in check.servers
 
 
 def is_certain_member(view: View, service: Service) -> bool:

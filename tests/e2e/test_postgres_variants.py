@@ -69,7 +69,6 @@ def deploy_patroni(db: DatabaseApp, scope: str, /, **volumes: str) -> None:
             "entrypoint": ["sh", "-c", "umask 077; exec patroni /patroni.yml"],
             "environment": [f"PATRONI_{entry}" for entry in env.split()],
             "configs": ["patroni.yml"],
-            "restart": "always",  # as the first process, Patroni exits with 0 after an error
             "healthcheck": {
                 "test": "pg_isready -h 127.0.0.1",
                 "start_period": "3m",

@@ -13,7 +13,7 @@ from manager.apps.plan.container_data import restart_risks
 from manager.backup.volumes.volume_users import services_using
 from manager.control.store_writer import WriteChecks
 from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.lifecycle.one_shots import is_certain_member
+from manager.lifecycle.one_shots import is_certain_member, is_restored_server
 from manager.lifecycle.waiting_replicas import has_present_task
 from manager.orchestration.orchestrator.readiness import (
     PAUSED,
@@ -98,7 +98,8 @@ def should_run(view: View, service: Service) -> bool:
     """Whether a service is neither stopped nor one that runs once, such as a seed."""
     if is_job(service.spec) or is_temporary(service.spec.labels):
         return False
-    return not (is_stopped(view, service) or finished_run(view, service))
+    has_finished = finished_run(view, service) and not is_restored_server(view, service)
+    return not (is_stopped(view, service) or has_finished)
 
 
 async def plan_clients(

@@ -8,8 +8,12 @@ from msgspec.structs import replace
 from manager.backup.volume_restore.failures import cancelling, requesting
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
+from manager.backup.volumes.volume_users import services_using
 from manager.control.operations import Operations
 from manager.data_locks import awaited_work, broken_swap, check_no_swap
+from manager.lifecycle.ended_services import is_server
+from manager.lifecycle.one_shots import is_restored_server
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.store.keyed_changes import put
 from manager.view import View
 from manager.volume_moves import new_hold
@@ -24,6 +28,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.data_work import Stage
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.objects import Service
 from shoal.model.restore_checks import RestoreCheck
 from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
@@ -86,10 +91,27 @@ def start_restore(
             run=restore.run,
             skip_data_check=request.skip_data_check,
             clients=restoration.clients.names,
+            servers=_servers(view, app, restoration),
             failed_on=earlier.failed_on if earlier is not None else {},
         )
         changes += (put(view, check),)
     return Group(changes, "restore requested"), restore_status(restore)
+
+
+def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
+    names = {s.spec.name for v in restoration.volumes for s in services_using(view, v.volume)}
+    names.update(restoration.clients.names if restoration.clients else ())
+    return tuple(
+        service.spec.name
+        for service in view.services_of_app(app)
+        if service.spec.name in names
+        if is_restored_server(view, service) or _is_serving(view, service)
+    )
+
+
+def _is_serving(view: View, service: Service) -> bool:
+    tasks = readiness_of(view, service)
+    return bool(tasks.running or (tasks.coming and is_server(view, service)))
 
 
 def cancel_restore(view: View, app: str, now: datetime) -> Group:

@@ -14,7 +14,13 @@ from manager.apps.rollout.service_stops import starting_again
 from manager.apps.rollout.slow_starts import SlowStartWatch
 from manager.apps.rollout.wording import failure_of, task_detail
 from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import Look, look_at, new_watch, without_paused_update
+from manager.apps.specs.service_watch import (
+    Look,
+    blaming,
+    look_at,
+    new_watch,
+    without_paused_update,
+)
 from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.backup.volume_restore.clients import should_run, used_services
 from manager.backup.volume_restore.restore_requests import check_of
@@ -24,6 +30,7 @@ from manager.backup.volumes.volume_users import services_using
 from manager.control.waking import waking
 from manager.lifecycle.early_exits import DEPENDENCY_START
 from manager.lifecycle.ended_services import is_server
+from manager.lifecycle.one_shots import is_restored_server
 from manager.orchestration.orchestrator.fallback import has_working_tasks
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.readiness import (
@@ -97,6 +104,7 @@ class RestoreVerdict:
             failed.update(compress(started, verdicts))
         await self._record(partial(self._with_failed_users, failed))
         if not (failures := failures or await self._unanswered()):
+            await self._record(lambda check: replace(check, servers=()))
             return
         kept = tuple(replace(f, message=f.message[:MAX_MESSAGE]) for f in failures[:_NAMED])
         await self._record(lambda check: replace(check, failures=kept))
@@ -169,7 +177,8 @@ class RestoreVerdict:
         if (service := self._service(name)) is None:
             return ()
         now, ids = self._tools.clock.now(), self._tools.operations.ids
-        return starting_again(self._view, service, now, ids, completed=False)
+        must_run = is_restored_server(self._view, service)
+        return starting_again(self._view, service, now, ids, completed=must_run)
 
     def _waking(self, service: Service) -> Sequence[Change]:
         now = self._tools.clock.now()
@@ -181,6 +190,8 @@ class RestoreVerdict:
         while (service := self._service(name)) is not None:
             alarm = Alarm(view, self._tools.clock.now(), self._began_at)
             look = self._look(service, watches.pop(service.spec_version, None), alarm)
+            if (ended := look.tasks.completed) and is_restored_server(view, service):
+                return self._failure(service, blaming(view, ended[0], "exited with status 0"))
             if look.is_settled:
                 await self._warn(*waiting_warnings(view, service, look.tasks.waiting))
                 break

@@ -8,6 +8,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume
+from manager.lifecycle.one_shots import is_restored_server
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View, is_stopped
 from shoal.model.changes import Change, Update
@@ -37,6 +38,7 @@ def trusting(view: View, volume: AppVolume) -> list[Change]:
 
 def _works(view: View, service: Service, now: datetime) -> bool:
     tasks, monitor = readiness_of(view, service), update_rule(service.spec).monitor
-    if is_stopped(view, service) or not tasks.is_ready:
+    has_quit = tasks.completed and is_restored_server(view, service)
+    if is_stopped(view, service) or not tasks.is_ready or has_quit:
         return False
     return all(task.reported_at + monitor <= now for task in tasks.running)

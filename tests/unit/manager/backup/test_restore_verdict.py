@@ -8,6 +8,7 @@ from manager.apps.rollout.service_stops import stopping
 from manager.replicas import is_asleep, rescaling
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.defaults import is_job
 from shoal.model.objects import TaskStatus
 from shoal.model.shoal_labels import CHECK_DATA
 from shoal.model.states import TaskState
@@ -78,6 +79,23 @@ def test_crash_fails_the_restore_and_its_undo_works(restart: str) -> None:
         assert apps.content("shop_data") == "present"
         assert apps.cluster.running("data")
         assert not (await apps.call(apps.handlers.restore_status)).failures
+
+    run()
+
+
+@pytest.mark.parametrize("keys", [{}, {"restart": "no"}, {"restart": "on-failure"}])
+def test_server_that_exits_with_0_fails_the_restore_and_becomes_no_job(keys: dict) -> None:
+    @simulated
+    async def run(apps) -> None:
+        await report_abilities(apps.manager, OWN_CAPABILITIES)
+        await backed_up(apps, keys)
+        on_old_data(apps, "data", (2, TaskStatus(state=TaskState.COMPLETE)))
+        failed = await apps.restore()
+        assert "not all services work after the restore: data: " in failed.error
+        await asyncio.sleep(MINUTE)
+        assert not is_job(apps.cluster.service("data").spec)
+        assert (await apps.restore(backup=failed.undo)).error == ""
+        assert apps.cluster.running("data")
 
     run()
 
