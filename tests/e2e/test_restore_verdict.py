@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.e2e.backup_client import shoal
+from tests.e2e.cluster import container_of
 from tests.e2e.test_data_upgrade import WRITE, WRITES, node, shop
 from tests.e2e.upgraded_database import UPGRADE
 
@@ -45,3 +46,20 @@ def test_files_from_before_an_upgrade_come_back_only_by_the_advised_steps(shop, 
 
     by_hand = ("volume", "restore", "shop_data", archive, "--force", "--yes")
     assert "does not work on the restored data" in shoal(shop.cluster, "m1", *by_hand, status=1)
+
+
+def test_service_that_exits_with_0_fails_the_restore_of_its_volume(node, tmp_path):
+    node.load("busybox-latest")
+    archive, script = str(tmp_path / "archive"), "[ -e /data/bad ] && exec sleep 3; sleep 999"
+    create = ("service", "create", "-d", "--name=quits", "--init", "--restart-condition=none")
+    mount = ("--no-resolve-image", "--mount=source=quits,target=/data")
+    node.docker("m1", *create, *mount, "busybox", "sh", "-c", script)
+    try:
+        node.await_running("m1", "quits", 1)
+        node.docker("m1", "exec", container_of(node, "m1", "quits"), "sh", "-c", ">/data/bad")
+        shoal(node, "m1", "volume", "backup", "quits", archive)
+
+        restore = ("volume", "restore", "quits", archive, "--force", "--yes")
+        assert "exited with status 0" in shoal(node, "m1", *restore, status=1)
+    finally:
+        node.docker("m1", "service", "rm", "quits")

@@ -15,7 +15,13 @@ from manager.apps.rollout.response_check import silent_services
 from manager.apps.rollout.slow_starts import SlowStartWatch
 from manager.apps.rollout.wording import failure_of
 from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import cause_of, look_at, new_watch, without_paused_update
+from manager.apps.specs.service_watch import (
+    blaming,
+    cause_of,
+    look_at,
+    new_watch,
+    without_paused_update,
+)
 from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
@@ -162,6 +168,8 @@ class VerdictHandlers:
                 watch, tasks, is_settled = look_at(
                     view, service, watch, alarm, limit, waiting=waiting
                 )
+                if has_new_data and tasks.completed:
+                    return blaming(view, tasks.completed[0], "exited with status 0")
                 if is_settled:
                     for notice in warning_notices(waiting_warnings(view, service, waiting)):
                         display.note(notice)
