@@ -16,6 +16,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         skip_data_check: files that a database would not open are only a warning.
         clients: the full names of the services that restart after the restored ones.
+        initiators: the jobs that run again before the clients, to initiate a replica set.
         servers: the services that ran before the restore, or before the failed ones that it
             follows. An exit with 0 is their failure too. Empty once the restore has succeeded.
         started: the services that the restore has restarted, which a new leader only judges.
@@ -28,6 +29,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     run: str
     skip_data_check: bool = False
     clients: tuple[str, ...] = ()
+    initiators: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()
     started: tuple[str, ...] = ()
     failures: tuple[ServiceFailure, ...] = ()

@@ -114,7 +114,8 @@ set -- mongorestore --archive --stopOnError --bypassDocumentValidation
     done
 }
 [ -z "${SHOAL_HAS_OPLOG:-}" ] ||
-    warn "the backup has no configuration of the replica set: run rs.initiate() again"
+    warn "the backup has no configuration of the replica set: run rs.initiate() again," \
+        "unless a health check or a job in the plan of the restore does that"
 """
 
 # The server refuses an empty --replSet, so it gets a copy of its configuration file without the

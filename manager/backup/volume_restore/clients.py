@@ -4,12 +4,13 @@ A client may have cached later data, and MongoDB's drivers refuse a primary of a
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import join
 from typing import NamedTuple
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import restart_risks
+from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volumes.volume_users import services_using
 from manager.control.store_writer import WriteChecks
 from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
@@ -40,16 +41,17 @@ from shoal.model.ids import ConfigID
 from shoal.model.objects import Service
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import RestoredVolume
+from shoal.model.volume_backups import DUMP, RestoredVolume
 
 _NAMED = 10
 
 
 class Clients(NamedTuple):
-    """The full names of the services that restart, and the plan's sentences about them."""
+    """The full names of the services that restart or run again, and the plan's sentences."""
 
     names: tuple[str, ...] = ()
     effects: tuple[str, ...] = ()
+    initiators: tuple[str, ...] = ()
 
 
 def used_services(view: View, app: str) -> dict[str, list[str]]:
@@ -84,6 +86,24 @@ def used_services(view: View, app: str) -> dict[str, list[str]]:
     return {name: all_dependencies(direct, name) for name in specs}
 
 
+def start_order(
+    view: View, app: str, initiators: Sequence[str], dumped: set[str]
+) -> dict[str, list[str]]:
+    """Return `used_services`, in which a replica set and its clients also use its initiator.
+
+    A member may get healthy only through that job, unless the job waits for its health.
+    """
+    used, waits = used_services(view, app), stored_dependencies(view, app)
+    direct = {name: set(others) for name, others in used.items()}
+    for job in used.keys() & initiators:
+        members = dumped.intersection(used[job])
+        clients = {n for n in used if n not in used[job] and not members.isdisjoint(used[n])}
+        is_late = any(waits.get(job, {}).get(name) == "service_healthy" for name in members)
+        for name in (clients if is_late else clients | members).difference(initiators):
+            direct[name].add(job)
+    return {name: all_dependencies(direct, name) for name in used}
+
+
 def _settings(view: View, spec: ServiceSpec) -> set[Setting]:
     container = spec.task_template.container_spec
     configs = {
@@ -112,6 +132,7 @@ async def plan_clients(
         service
         for service in sorted(view.services_of_app(app), key=lambda s: s.spec.name)
         if service.spec.name not in restored and should_run(view, service)
+        if not is_initiator(view, service)
     ]
     clients = [s for s in others if not restored.isdisjoint(used[s.spec.name])]
     stopped = {service.spec.name for service in users if is_stopped(view, service)}
@@ -123,7 +144,46 @@ async def plan_clients(
     names = tuple(s.spec.name for s, why in zip(clients, reasons, strict=True) if not why)
     needed = {other for name in (*restored, *names) for other in used.get(name, ())}
     unknown = [s.spec.name for s in others if s not in clients and s.spec.name not in needed]
-    return Clients(names, tuple(_effects(app, names, spared, unknown)))
+    jobs = await _plan_initiators(view, used, volumes, checks)
+    effects = (*jobs.effects, *_effects(app, names, spared, unknown))
+    return Clients(names, effects, jobs.initiators)
+
+
+def dumped_services(view: View, volumes: Iterable[RestoredVolume]) -> set[str]:
+    dumps = (volume for volume in volumes if volume.method == DUMP)
+    return {service.spec.name for v in dumps for service in services_using(view, v.volume)}
+
+
+async def _plan_initiators(
+    view: View,
+    used: Mapping[str, list[str]],
+    volumes: Sequence[RestoredVolume],
+    checks: WriteChecks,
+) -> Clients:
+    dumped, names, effects = dumped_services(view, volumes), [], []
+    for name in sorted(used):
+        job = view.service_named(name)
+        if job is None or dumped.isdisjoint(used[name]) or not is_initiator(view, job):
+            continue
+        why = _why_not_initiated(view, job, used[name], dumped)
+        if why := why or await _why_forbidden(view, job, checks):
+            effects.append(
+                f"job {name} does not run again: {why}. If the replica set has no primary"
+                " afterwards, run `rs.initiate()` yourself, and restart its clients"
+            )
+        else:
+            names.append(name)
+            effects.append(f"job {name} runs again, to initiate the replica set")
+    return Clients(effects=tuple(effects), initiators=tuple(names))
+
+
+def _why_not_initiated(view: View, job: Service, used: Sequence[str], dumped: set[str]) -> str:
+    for other in filter(None, map(view.service_named, used)):
+        if is_stopped(view, other):
+            return f"{other.spec.name} is stopped"
+        if other.spec.name not in dumped and is_certain_member(view, other):
+            return f"{other.spec.name} keeps its configuration"
+    return "it may also change data" if may_write(view, job) else ""
 
 
 async def _why_spared(
@@ -138,14 +198,20 @@ async def _why_spared(
         return "its update is paused"
     if readiness_of(view, service).running and not has_present_task(view, service):
         return "its node takes no new tasks"
+    if why := await _why_forbidden(view, service, checks):
+        return why
+    if await restart_risks(view, (service,), ask):
+        return "a restart loses the data outside its volumes"
+    return ""
+
+
+async def _why_forbidden(view: View, service: Service, checks: WriteChecks) -> str:
     ending = (service, *view.sidecars_of(service.spec.name)) if caller_is_limited() else ()
     try:
         if any([await checks.privileges(other.spec) for other in ending]):
             return "only an admin may restart a privileged service"
     except Unavailable:  # a lost node is a usual reason for a restore
         return "a node cannot tell whether it is privileged"
-    if await restart_risks(view, (service,), ask):
-        return "a restart loses the data outside its volumes"
     return ""
 
 

@@ -91,6 +91,7 @@ def start_restore(
             run=restore.run,
             skip_data_check=request.skip_data_check,
             clients=restoration.clients.names,
+            initiators=restoration.clients.initiators,
             servers=_servers(view, app, restoration),
             failed_on=earlier.failed_on if earlier is not None else {},
         )
@@ -101,6 +102,7 @@ def start_restore(
 def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
     names = {s.spec.name for v in restoration.volumes for s in services_using(view, v.volume)}
     names.update(restoration.clients.names if restoration.clients else ())
+    names.difference_update(restoration.clients.initiators if restoration.clients else ())
     return tuple(
         service.spec.name
         for service in view.services_of_app(app)

@@ -2,9 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
-from itertools import compress
 
 from msgspec.structs import replace
 
@@ -22,7 +21,8 @@ from manager.apps.specs.service_watch import (
     without_paused_update,
 )
 from manager.apps.specs.waiting_notices import waiting_warnings
-from manager.backup.volume_restore.clients import should_run, used_services
+from manager.backup.volume_restore.clients import dumped_services, should_run, start_order
+from manager.backup.volume_restore.initiators import running_again
 from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
@@ -38,6 +38,7 @@ from manager.orchestration.orchestrator.readiness import (
     waiting_of,
 )
 from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.view import is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import ServiceFailure
 from shoal.model.apps.versions import app_of, short_name
@@ -58,6 +59,8 @@ _IMAGE_WAIT = timedelta(seconds=30)
 _QUIET_START = timedelta(seconds=30)
 _LONGEST_START = timedelta(minutes=30)
 """The app has no backups while its restore runs, so even a health check must end."""
+_LISTEN_SECONDS = 10.0
+"""How long a started database gets to open its port, since an initiator may try only once."""
 _POLL_SECONDS = 0.5
 _NAMED = 10
 
@@ -85,24 +88,25 @@ class RestoreVerdict:
         self._writing = asyncio.Lock()
         self._began_at = tools.clock.now()
         self._slow_starts = SlowStartWatch(view)
-        self._used = used_services(view, restore.app)
+        self._failed = set[str]()
+        check, dumped = check_of(view, restore), dumped_services(view, restore.volumes)
+        self._initiators = check.initiators if check is not None else ()
+        self._used = start_order(view, restore.app, self._initiators, dumped)
         users = (s.spec.name for v in restore.volumes for s in services_using(view, v.volume))
-        restored, check = set(filter(self._service, users)), check_of(view, restore)
         self._clients = check.clients if check is not None else ()
-        self._names = sorted({*restored, *filter(self._service, self._clients)})
+        self._names = sorted(filter(self._service, {*users, *self._clients, *self._initiators}))
 
     async def run(self) -> None:
         """Raise `FailedPrecondition` unless the app works."""
         left, failures = list(self._names), list[ServiceFailure]()
-        failed = set[str]()
         while left and not failures:
             due = [name for name in left if self._awaited_by(name).isdisjoint(left)]
             left = [name for name in left if name not in due]
-            started = [name for name in due if await self._start(name)]
-            verdicts = await run_all(map(self._judge, started))
-            failures += filter(None, verdicts)
-            failed.update(compress(started, verdicts))
-        await self._record(partial(self._with_failed_users, failed))
+            started = [
+                name for name in due if name in self._initiators or await self._start(name)
+            ]
+            failures += filter(None, await run_all(map(self._take_turn, started)))
+        await self._record(self._with_failed_users)
         if not (failures := failures or await self._unanswered()):
             await self._record(lambda check: replace(check, servers=()))
             return
@@ -116,22 +120,67 @@ class RestoreVerdict:
         reasons = "; ".join(f"{failure.service}: {failure.message}" for failure in kept)
         raise FailedPrecondition(f"not all services work after the restore: {reasons}")
 
-    def _with_failed_users(self, failed: set[str], check: RestoreCheck) -> RestoreCheck:
+    def _with_failed_users(self, check: RestoreCheck) -> RestoreCheck:
         by_volume = dict(check.failed_on)
         for volume in self._restore.volumes:
             users = (service.spec.name for service in services_using(self._view, volume.volume))
-            by_volume[volume.name] = tuple(sorted(failed.intersection(users)))
+            by_volume[volume.name] = tuple(sorted(self._failed.intersection(users)))
         return replace(check, failed_on={name: own for name, own in by_volume.items() if own})
 
     def _service(self, name: str) -> Service | None:
         """Return a service, unless a user has stopped or removed it."""
         service = self._view.service_named(name)
+        if service is not None and name in self._initiators:
+            return None if is_stopped(self._view, service) else service
         return service if service is not None and should_run(self._view, service) else None
 
     def _awaited_by(self, name: str) -> set[str]:
         """Services that use each other have their turn together."""
         others = set(self._used.get(name, ())).intersection(self._names)
         return {other for other in others if name not in self._used.get(other, ())}
+
+    async def _take_turn(self, name: str) -> ServiceFailure | None:
+        if name in self._initiators and not await self._initiate(name):
+            return None
+        if failure := await self._judge(name):
+            self._failed.add(name)
+        return failure
+
+    async def _initiate(self, name: str) -> bool:
+        """Run a job again once its databases have started. Return False if one has failed."""
+        check = check_of(self._view, self._restore)
+        if check is None or name in check.started:
+            return True
+        starting = set(self._used.get(name, ())).intersection(self._names)
+        starting.difference_update(self._awaited_by(name), self._initiators)
+        if starting:
+            end = self._tools.clock.now() + _LONGEST_START
+            while not self._failed and self._tools.clock.now() < end:
+                services = filter(None, map(self._service, starting))
+                if all(readiness_of(self._view, service).has_started for service in services):
+                    break
+                await asyncio.sleep(_POLL_SECONDS)
+            await asyncio.sleep(_LISTEN_SECONDS)
+        if not self._failed.isdisjoint(starting):
+            return False
+        await self._note(f"Running {name} again")
+        await self._tools.commit.write_decided("restore", partial(self._rerunning, name))
+        return True
+
+    def _rerunning(self, name: str) -> Sequence[Change]:
+        """One write, so that a new leader neither repeats nor skips the run."""
+        check, job = check_of(self._view, self._restore), self._service(name)
+        if job is None or check is None or name in check.started:
+            return ()
+        now, ids = self._tools.clock.now(), self._tools.operations.ids
+        noted = Update(replace(check, started=(*check.started, name)))
+        return *running_again(self._view, job, now, ids), noted
+
+    def _waits_in_vain(self, name: str, since: datetime) -> bool:
+        """Whether a job's database has failed, or a database's job. Both get time to fail."""
+        failed = self._failed.intersection(self._used.get(name, ()))
+        is_late = self._tools.clock.now() > since + DEPENDENCY_START
+        return is_late and bool(failed) and not {name, *failed}.isdisjoint(self._initiators)
 
     async def _start(self, name: str) -> bool:
         """Restart a client, and fill ended slots. Return whether the service is judged."""
@@ -187,15 +236,16 @@ class RestoreVerdict:
     async def _judge(self, name: str) -> ServiceFailure | None:
         view, since, is_announced = self._view, self._tools.clock.now(), False
         watches: dict[int, Watch] = {}  # a deploy may bring the fix meanwhile
-        while (service := self._service(name)) is not None:
+        while (service := self._service(name)) and not self._waits_in_vain(name, since):
             alarm = Alarm(view, self._tools.clock.now(), self._began_at)
             look = self._look(service, watches.pop(service.spec_version, None), alarm)
             if (ended := look.tasks.completed) and is_restored_server(view, service):
                 return self._failure(service, blaming(view, ended[0], "exited with status 0"))
-            if look.is_settled:
+            if look.is_settled and not (name in self._initiators and look.tasks.running):
                 await self._warn(*waiting_warnings(view, service, look.tasks.waiting))
                 break
-            grace = DEPENDENCY_START if self._awaited_by(name) else timedelta()
+            is_client = name in self._initiators or self._awaited_by(name)
+            grace = DEPENDENCY_START if is_client else timedelta()
             if missing := missing_image(view, service, self._restore.created_at):
                 await self._warn(missing)
                 grace = _IMAGE_WAIT
@@ -234,7 +284,8 @@ class RestoreVerdict:
         view, app = self._view, self._restore.app
         if check_of(view, self._restore) is None or running_rollout(view, app):
             return []
-        own = (self._service(name) for name in self._names if name in self._used)
+        servers = (name for name in self._names if name not in self._initiators)
+        own = (self._service(name) for name in servers if name in self._used)
         return await silent_services(self._tools.operations, list(filter(None, own)))
 
     async def _record(self, change: Callable[[RestoreCheck], RestoreCheck]) -> None:

@@ -273,3 +273,97 @@ async def test_undo_is_refused_only_after_a_change_of_the_service(apps) -> None:
     assert (await apps.restore(backup=undo)).error == ""
     await apps.deploy(app_with("data", **postgres(17, environment={"A": "b"})))
     assert "--skip-data-check" in (await apps.restore(backup=undo)).error
+
+
+INITIATE = ["mongosh", "--host", "db", "--eval", "rs.initiate()"]
+
+
+async def replica_set(apps, condition: str = "started", db: str = "db", **init) -> None:
+    """Only a volume named `db` is dumped."""
+    document = app_with(db)
+    document["services"] |= project(
+        init=after("job", db, condition) | {"command": INITIATE, **init},
+        seed=after("once", db, "started"),
+        web=after("app", db, "started"),
+    )["services"]
+    await apps.deploy(document)
+    await asyncio.sleep(MINUTE)
+    apps.write(**{f"shop_{db}": "old"})
+    await apps.schedule(cron="@yearly")
+
+
+def newest(apps, name: str):
+    return max(map(apps.memory.task, task_ids(apps, name)), key=lambda task: task.created_at)
+
+
+@pytest.mark.parametrize("condition", ["started", "healthy"])
+@pytest.mark.parametrize("keys", [{}, {"restart": "no"}])
+def test_replica_set_is_initiated_once_before_clients_restart(condition, keys) -> None:
+    @simulated
+    async def run(apps) -> None:
+        await replica_set(apps, condition, **keys)
+        started, versions = [], apps.cluster.versions()
+        apps.cluster.start_fault = lambda task: started.append(task.service_spec.name)
+        assert "Job shop_init runs again" in await effects(apps)
+        await apps.begin_restore()
+        await apps.restored(when=has_step("Running shop_init"))
+        await asyncio.sleep(3)
+        await apps.change_leader()
+        assert (await apps.restored()).error == ""
+        assert started == ["shop_db", "shop_init", "shop_web"]
+        assert newest(apps, "init").reported_at <= newest(apps, "web").created_at
+        assert apps.cluster.versions() == versions
+
+    run()
+
+
+@pytest.mark.parametrize("keys", [{}, {"restart": "no"}, {"restart": "on-failure"}])
+def test_failed_initiation_fails_the_restore_and_the_next_makes_the_set_healthy(keys) -> None:
+    @simulated
+    async def run(apps) -> None:
+        await replica_set(apps, **keys)
+        faults = {"shop_db": TaskStatus(state=TaskState.STARTING), "shop_init": CRASHED}
+        apps.cluster.start_fault = lambda task: faults.get(task.service_spec.name)
+        web = task_ids(apps, "web")
+        assert f"after the restore: init: {EXIT}" in (await apps.restore()).error
+        assert task_ids(apps, "web") == web
+        await apps.begin_restore()
+        del faults["shop_init"]
+        await apps.restored(when=has_step("Running shop_init"))
+        await apps.cluster.report(newest(apps, "db"), TaskStatus(state=TaskState.RUNNING), 15)
+        assert (await apps.restored()).error == ""
+
+    run()
+
+
+@simulated
+async def test_crashed_database_ends_the_wait_for_its_initiation(apps) -> None:
+    await replica_set(apps)
+    faults = {"shop_db": CRASHED, "shop_init": TaskStatus(state=TaskState.RUNNING)}
+    apps.cluster.start_fault = lambda task: faults.get(task.service_spec.name)
+    error = (await apps.restore()).error
+    assert f"db: {EXIT}" in error
+    assert "init:" not in error
+
+
+@pytest.mark.parametrize(
+    ("keys", "effect"),
+    [
+        ({"db": "data"}, "restart afterwards: shop_web."),
+        ({"cap_add": ["SYS_ADMIN"]}, "does not run again: only an admin"),
+        ({"command": [*INITIATE, "--eval", "db.a.insertOne({})"]}, "may also change data"),
+        ({"command": [*INITIATE, "/unread.js"]}, "may also change data"),
+        ({"command": ["sh", "-c", "mongo --eval 'rs.initiate()'; npm run up"]}, "change data"),
+    ],
+)
+def test_initiation_that_is_needless_or_unsafe_does_not_run_again(keys, effect) -> None:
+    @simulated
+    async def run(apps) -> None:
+        await replica_set(apps, **keys)
+        before = task_ids(apps, "init")
+        with deployer():
+            assert effect in await effects(apps)
+            await apps.begin_restore()
+        assert ((await apps.restored()).error, task_ids(apps, "init")) == ("", before)
+
+    run()
