@@ -139,6 +139,8 @@ def test_git_grant_and_redirect_work_after_the_upgrade(
     assert str(user.folder) in json.dumps(grants)
     take(cluster, "m1", TODAY, manager="m1")
     await_site(shop, "one")
+    # 0.6 corrects the description.
+    grants["Grants"][0]["Effect"] += ", and send commands to any socket there (even with :ro)"
     assert list(lost(grants, shop.get("git/grants"))) == []
     assert cluster.containers() == containers
 
