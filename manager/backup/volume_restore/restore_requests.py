@@ -12,7 +12,7 @@ from manager.backup.volumes.volume_users import services_using
 from manager.control.operations import Operations
 from manager.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.lifecycle.ended_services import is_server
-from manager.lifecycle.one_shots import is_restored_server
+from manager.lifecycle.one_shots import is_on_probation, is_restored_server
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.store.keyed_changes import put
 from manager.view import View
@@ -101,8 +101,14 @@ def start_restore(
 
 def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
     names = {s.spec.name for v in restoration.volumes for s in services_using(view, v.volume)}
-    names.update(restoration.clients.names if restoration.clients else ())
-    names.difference_update(restoration.clients.initiators if restoration.clients else ())
+    if (clients := restoration.clients) is not None:
+        # A young client may be a seed, which would repeat for ever if it could become no job.
+        names.update(
+            client.spec.name
+            for client in filter(None, map(view.service_named, clients.names))
+            if is_server(view, client) or not is_on_probation(view, client)
+        )
+        names.difference_update(clients.initiators)
     return tuple(
         service.spec.name
         for service in view.services_of_app(app)

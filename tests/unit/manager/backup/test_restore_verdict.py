@@ -101,6 +101,17 @@ def test_server_that_exits_with_0_fails_the_restore_and_becomes_no_job(keys: dic
 
 
 @simulated
+async def test_seed_that_outlasts_a_failed_restore_still_becomes_a_job(apps) -> None:
+    await report_abilities(apps.manager, OWN_CAPABILITIES)
+    await backed_up(apps, seed=WEB)
+    crash_on_old_data(apps)
+    assert EXIT in (await apps.restore()).error
+    await apps.cluster.report(newest(apps, "seed"), TaskStatus(state=TaskState.COMPLETE), 1)
+    await asyncio.sleep(MINUTE)
+    assert is_job(apps.cluster.service("seed").spec)
+
+
+@simulated
 async def test_new_leader_reports_the_crash_and_a_deploy_fixes_it(apps) -> None:
     await backed_up(apps)
     crash_on_old_data(apps)
