@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster
+from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import restart_with
@@ -76,4 +77,7 @@ def test_copy_of_the_first_release_s_state_is_restored(user) -> None:
     subprocess.run(["tar", "-x", "-C", state], input=backup, check=True)
     cluster.shoal = (str(TODAY.shoal),)
     cluster.sandbox("start", "m1")
+    # The agent has seen later state, as after a return to a snapshot.
+    await_problem(cluster, "--force-new-cluster")
+    user.shoal("cluster", "recover", "--force-new-cluster", "--yes")
     check_restored(cluster, "m1")
