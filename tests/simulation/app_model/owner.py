@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from manager.orchestration.orchestrator.rolled_back_images import rolled_back_images
 from manager.view import is_stopped
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.defaults import image_of
@@ -35,6 +36,7 @@ from tests.simulation.app_model.specs import (
 )
 from tests.simulation.app_model.versions import Release, is_same
 from tests.simulation.app_model.witness import Command, Witness, Write, images_of
+from tests.unit.manager.apps.app_cluster import content_of
 
 APP_PATH = "/shoal/v1/apps/shop"
 CANARIES = {
@@ -75,6 +77,7 @@ class Owner:
         jobs = ["migrate"] * shape.job + ["report"] * shape.cron
         self._images = dict.fromkeys((*SERVICES, *jobs), _FIRST.image)
         self._restored: set[str] = set()
+        self._moved_tags: set[str] = set()
         self._numbers = itertools.count(1)
 
     async def create_app(self) -> None:
@@ -137,6 +140,7 @@ class Owner:
         cluster.moved = {
             image_of(one.spec).partition(":")[0]: image for one in services.values()
         }
+        self._moved_tags.update(cluster.moved)
         images = {key: cluster.described(one.spec).image for key, one in services.items()}
         self.command.names, self.command.domain = {image}, self.stored["domain"]
         self.command.spares = {
@@ -320,9 +324,21 @@ class Owner:
         """Set or add images, drop a service, or swap the names `cache` and `queue`."""
         self._images |= {s: self._new(images[s]) for s in sorted(images)[::-1] if images[s]}
         self._images.pop(drop, None)
+        self._leave_rolled_back_tags()
         if rename:
             names = {"cache": "queue", "queue": "cache"}
             self._images = {names.get(s, s): image for s, image in self._images.items()}
+
+    def _leave_rolled_back_tags(self) -> None:
+        """Change the tags for which a deploy would keep another digest.
+
+        The model's files name images, not tags. `test_rolled_back_images.py` covers that rule.
+        """
+        rolled_back = map(content_of, rolled_back_images(self.cluster.memory, "shop"))
+        tags = self._moved_tags.intersection(rolled_back)
+        for service, image in self._images.items():
+            if image in tags:
+                self._images[service] = self._new(image.partition("-")[0])
 
     def _file_asks(self, images: dict[str, str], mode: str, prune: int) -> dict:
         removed = dict.fromkeys((*EXTRAS, *JOBS) if prune else ())
