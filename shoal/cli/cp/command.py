@@ -9,7 +9,6 @@ import stat
 import sys
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -19,6 +18,7 @@ from shoal.cli.apps.targets import Replica, qualified_name, target_name
 from shoal.cli.apps.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
+from shoal.cli.cp.local_links import local_destination
 from shoal.cli.cp.packing import pack
 from shoal.cli.cp.paths import Destination, Place, source_name
 from shoal.cli.cp.task_files import TaskFiles
@@ -182,7 +182,7 @@ async def _download(files: TaskFiles, replica: Replica, arguments: argparse.Name
     await files.mount_type(path)
     for missed in (await files.missed_below(path)).values():
         say(f"warning: {missed}")
-    destination = None if written == _STREAM else _local_destination(written)
+    destination = None if written == _STREAM else local_destination(written)
     async with files.read(path if arguments.follow_link and name else source) as chunks:
         if destination:
             place = await _unpack(chunks, source, destination)
@@ -200,25 +200,6 @@ async def _print_archive(chunks: AsyncIterator[bytes]) -> None:
         raise
     except OSError as error:
         raise FailedPrecondition(f"cannot write the archive: {error.strerror}") from error
-
-
-def _local_destination(written: str) -> Destination:
-    path = os.path.realpath(written)
-    try:
-        if Path(written).is_symlink() and not Path(written).is_dir():  # a copy may have made it
-            raise InvalidArgument(
-                f"{written} is a symlink to {path}: name that, or another file"
-            )
-        mode = Path(written).stat().st_mode
-    except FileNotFoundError:
-        return Destination(written, path, "missing")
-    except OSError as error:
-        raise FailedPrecondition(f"cannot write {written}: {error.strerror}") from error
-    if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
-        raise InvalidArgument(
-            f"{written} is not a file or a directory: use - for a tar archive"
-        )
-    return Destination(written, path, "directory" if stat.S_ISDIR(mode) else "file")
 
 
 async def _unpack(chunks: AsyncIterator[bytes], source: str, destination: Destination) -> Place:

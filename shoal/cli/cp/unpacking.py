@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import IO
 
+from shoal.cli.cp.local_links import create_link
 from shoal.cli.cp.paths import Destination, Place
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
@@ -107,11 +108,9 @@ class _Tree:
         new = f".shoal-cp-{os.urandom(8).hex()}"
         try:
             if member.issym():
-                os.symlink(member.linkname, new, dir_fd=parent)
+                create_link(member.linkname, new, parent)
             elif member.islnk():
-                *parents, first = self.parts_of(member.linkname)
-                with self._opened(parents) as at:
-                    os.link(first, new, src_dir_fd=at, dst_dir_fd=parent, follow_symlinks=False)
+                self._link(member.linkname, new, parent)
             elif content := archive.extractfile(member):
                 with open(
                     new, "xb", opener=partial(os.open, mode=0o600, dir_fd=parent)
@@ -124,6 +123,15 @@ class _Tree:
         finally:
             with suppress(FileNotFoundError):
                 os.unlink(new, dir_fd=parent)
+
+    def _link(self, existing: str, name: str, parent: int) -> None:
+        *parents, first = self.parts_of(existing)
+        with self._opened(parents) as at:
+            if _identity(at, first) not in self._written:
+                raise InvalidArgument(
+                    f"the archive links to {existing!r}, which is outside of the copy"
+                )
+            os.link(first, name, src_dir_fd=at, dst_dir_fd=parent, follow_symlinks=False)
 
     def finish(self) -> None:
         """Give the new directories their modes, which may forbid writing."""

@@ -7,6 +7,7 @@ from tarfile import DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
 
+from shoal.cli.cp.local_links import local_destination
 from shoal.cli.cp.packing import pack
 from shoal.cli.cp.paths import Destination
 from shoal.cli.cp.unpacking import unpack
@@ -84,3 +85,64 @@ def test_round_trip_keeps_names_links_times_and_plain_modes(tmp_path):
     assert (copy / "hard").read_bytes() == file.read_bytes()
     assert (copy.stat().st_mode, str((copy / "soft").readlink())) == (0o40555, "../none")
     assert skipped == [str(source / "pipe")]
+
+
+def copy_to(written, *members):
+    unpack(io.BytesIO(archive(*members)), "/d", local_destination(written), pytest.fail)
+
+
+@pytest.fixture
+def elsewhere(tmp_path, monkeypatch):
+    """Return an empty directory beside the working directory."""
+    for name in ("work", "elsewhere"):
+        (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    return tmp_path / "elsewhere"
+
+
+@pytest.mark.parametrize("written", ["copy", "copy/", "copy/.", "copy/new", "copy/..", "own"])
+@pytest.mark.parametrize("kind", [REGTYPE, DIRTYPE])
+def test_destination_is_refused_behind_a_symlink_that_a_copy_made(elsewhere, written, kind):
+    copy_to("copy", ("d", SYMTYPE, "../elsewhere"))
+    os.symlink("copy", "own")
+    with pytest.raises(ClusterError, match="copy is a symlink that an earlier copy made"):
+        copy_to(written, ("d", kind))
+    assert not os.listdir(elsewhere)
+
+
+def test_destination_is_refused_behind_a_symlink_inside_an_earlier_copy(elsewhere):
+    copy_to("out", ("d", DIRTYPE), ("d/a", SYMTYPE, str(elsewhere)), ("d/b", LNKTYPE, "d/a"))
+    for written in ("out/a", "out/b/file"):
+        with pytest.raises(ClusterError, match="an earlier copy made"):
+            copy_to(written, ("d", REGTYPE))
+    assert not os.listdir(elsewhere)
+
+
+def test_archive_cannot_give_a_second_name_to_a_symlink_of_the_user(elsewhere):
+    os.mkdir("d")
+    os.symlink(elsewhere, "d/own")
+    with pytest.raises(ClusterError, match="outside of the copy"):
+        copy_to(".", ("d", DIRTYPE), ("d/other", LNKTYPE, "d/own"))
+    assert os.listdir("d") == ["own"]
+
+
+@pytest.mark.parametrize("written", ["own", "own/", "own/d", "own/../elsewhere"])
+def test_symlink_of_the_user_is_followed_as_destination(elsewhere, written):
+    os.symlink("../elsewhere", "own")
+    for _ in range(2):
+        copy_to(written, ("d", REGTYPE))
+    assert os.listdir(elsewhere) == ["d"]
+
+
+def test_loop_of_symlinks_is_refused_as_destination(elsewhere):
+    os.symlink("loop", "loop")
+    with pytest.raises(ClusterError, match="levels of symbolic links"):
+        copy_to("loop/file", ("d", REGTYPE))
+
+
+def test_disk_that_cannot_mark_symlinks_gets_none_that_points_outside(elsewhere, monkeypatch):
+    monkeypatch.setattr(os, "utime", lambda *arguments, **options: None)
+    copy_to("out", ("d", DIRTYPE), ("d/near", SYMTYPE, "sibling"))
+    with pytest.raises(ClusterError, match="tar archive"):
+        copy_to("copy", ("d", SYMTYPE, "../elsewhere"))
+    assert os.listdir() == ["out"]
