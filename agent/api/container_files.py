@@ -70,10 +70,12 @@ class ArchiveHandlers:
             chunks(),
             no_overwrite=call.flag("noOverwriteDirNonDir"),
             as_container_user=call.flag("copyUIDGID"),
+            in_place=call.flag("inPlace"),
             shown_name=call.parts["id"],
         )
         self._engine.lifecycle.publish(container, "extract-to-dir")
-        return call.empty(200)
+        # Older nodes ignore the flag, so the client needs a confirmation.
+        return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)
 
     @handles(docker_routes.CONTAINER_CHANGES)
     async def changes(self, call: Call) -> web.StreamResponse:

@@ -138,6 +138,7 @@ class ContainerFiles:
         *,
         no_overwrite: bool,
         as_container_user: bool,
+        in_place: bool = False,
         shown_name: str = "",
     ) -> None:
         """Extract an archive into a directory of the container.
@@ -149,10 +150,13 @@ class ContainerFiles:
             no_overwrite: refuse to replace a directory with a file, or vice versa.
             as_container_user: files are owned by the container's user, not by the owner in the
                 archive.
+            in_place: keep the owners of existing files, and write into mounted ones.
             shown_name: the container name or id that the user gave.
         """
         request: dict[str, Any] = {"do": "unpack", "path": _absolute(path), "owner": None}
         request["no_overwrite"] = no_overwrite
+        if in_place:
+            request |= {"in_place": True, "hidden": _hidden_files(container)}
         async with self._run_copy_program(
             container, request, as_container_user=as_container_user, shown_name=shown_name
         ) as child:

@@ -31,6 +31,7 @@ from typing import Any, Final, NoReturn
 from agent.disk import layer_format, overlay_attributes
 from agent.disk.confinement import confine
 from agent.disk.tar_headers import plain_file_header
+from agent.engine.files.in_place import InPlace, NotReplaceable
 from agent.images.layer_stream import Member, Refused
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
 
@@ -270,7 +271,10 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     if not stat.S_ISDIR(os.stat(request["path"]).st_mode):
         raise Failure("InvalidArgument", "extraction point is not a directory")
     os.chdir(request["path"])
-    if os.statvfs(".").f_flag & os.ST_RDONLY:
+    in_place = None
+    if request.get("in_place"):  # a mounted file may be writable in a read-only directory
+        in_place = InPlace(request.get("owner"), request["mounts"], request.get("hidden", ()))
+    elif os.statvfs(".").f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
     directories: list[tarfile.TarInfo] = []
     source = open(0, "rb", closefd=False)  # noqa: SIM115 - the end of this program closes it
@@ -284,10 +288,12 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
             # only, not as an argument.
             archive.extraction_filter = _unfiltered
             for member in archive:
-                _extract(archive, member, request)
+                _extract(archive, member, request, in_place)
                 archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
                 if member.isdir():
                     directories.append(member)
+    except NotReplaceable as error:
+        raise Failure("InvalidArgument", str(error)) from error
     except (tarfile.TarError, Refused, zlib.error, EOFError) as error:
         raise Failure(
             "InvalidArgument",
@@ -299,7 +305,10 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _extract(
-    archive: tarfile.TarFile, member: tarfile.TarInfo, request: dict[str, Any]
+    archive: tarfile.TarFile,
+    member: tarfile.TarInfo,
+    request: dict[str, Any],
+    in_place: InPlace | None,
 ) -> None:
     if request.get("from_root"):  # `..` of the root is the root, so names cannot escape
         member.name = posixpath.normpath("/" + member.name)
@@ -309,7 +318,11 @@ def _extract(
     member.name = name
     if member.islnk():
         member.linkname = posixpath.normpath(member.linkname.lstrip("/"))
-    if request.get("owner") is not None:
+    if in_place is not None:
+        if in_place.write_if_mounted(archive, member):
+            return
+        in_place.fit(member)
+    elif request.get("owner") is not None:
         member.uid, member.gid = request["owner"]
     if name != ".":
         _remove_replaced(name, member, keep_directories=request["no_overwrite"])

@@ -10,7 +10,7 @@ from msgspec import Struct
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.apps.targets import (
-    qualified_name,
+    qualified_service,
     target_name,
 )
 from shoal.cli.apps.terminal import (
@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _execute(client: Client, arguments: argparse.Namespace) -> int:
-    name = await qualified_name(client, arguments, arguments.target)
+    name = await qualified_service(client, arguments, arguments.target)
     container = best_replica(await service_replicas(client, name)).container_id
     config = {
         "Cmd": arguments.program or ["sh"],

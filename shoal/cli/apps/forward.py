@@ -11,7 +11,7 @@ from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.display import say
 from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.apps.local_port import loopback_listeners
-from shoal.cli.apps.targets import Replica, is_serving, qualified_name, target_name
+from shoal.cli.apps.targets import Replica, is_serving, qualified_service, target_name
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.relay import RemoteConnection
@@ -65,7 +65,7 @@ def _ports(text: str) -> tuple[int, int]:
 
 async def _forward(client: Client, arguments: argparse.Namespace) -> int:
     await require_release(client, "0.5", "`shoal forward`")
-    name = await qualified_name(client, arguments, arguments.target)
+    name = await qualified_service(client, arguments, arguments.target)
     local, port = arguments.ports
     with loopback_listeners(local, port) as listeners:
         async with _Forwarder(client, name, port) as forwarder:

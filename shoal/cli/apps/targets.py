@@ -1,7 +1,7 @@
 """Resolves the names that users type to apps, services, tasks and volumes.
 
 A service is `shop/web`, `shop_web`, or `web` in the selected app; `.2` after it selects a task.
-An app with exactly the given name wins.
+An app with exactly the given name wins, unless it has several services and one is needed.
 """
 
 import argparse
@@ -112,13 +112,15 @@ async def qualified_name(
     text: str | None,
     *,
     is_service: bool = False,
+    prefers_service: bool = False,
     may_be_gone: bool = False,
 ) -> str:
     """Return a name as `APP` or `APP/SERVICE[.REPLICA]`. Without a name, the selected app.
 
-    With `is_service`, the command takes only services, so `web` is first looked up in the
-    selected app. With `may_be_gone`, an unknown name is returned, since logs and volumes
-    outlive their app.
+    With `is_service`, the command takes one service: `web` is looked up in the selected app,
+    and then in the app `web`. If that app has only one service, it comes first, unless the
+    command `prefers_service`. With `may_be_gone`, an unknown name is returned, since logs and
+    volumes outlive their app.
     """
     if not text:
         return await selected_app(client, arguments)
@@ -128,7 +130,7 @@ async def qualified_name(
             raise InvalidArgument(f"{text} is not in app {flag}: leave out --app")
         return text
     apps = {app.name: app for app in await list_apps(client) if flag in ("", app.name)}
-    if text in apps and not is_service:
+    if text in apps and not (is_service and (prefers_service or len(apps[text].services) > 1)):
         return text
     qualified = (name for app in apps.values() if (name := _from_cluster_name(app, text)))
     if text not in apps and (found := next(qualified, "")):
@@ -136,12 +138,20 @@ async def qualified_name(
     current = apps.get(current_app(arguments))
     if current and _match(current.services, text):
         return f"{current.name}/{text}"
+    namesake = apps.get(text.rpartition(".")[0] if text not in apps else text)
+    if is_service and namesake and _match(namesake.services, text):
+        return f"{namesake.name}/{text}"
     if flag not in ("", text):
         return f"{flag}/{text}"
     if current and current.services and text not in apps and not may_be_gone:
         names = ", ".join(service.name for service in current.services)
         raise NotFound(f"app {text} not found, and app {current.name} has only {names}")
     return text
+
+
+async def qualified_service(client: Client, arguments: argparse.Namespace, text: str) -> str:
+    """Return the `qualified_name` for a command that reaches the tasks of one service."""
+    return await qualified_name(client, arguments, text, is_service=True)
 
 
 async def named_app(client: Client, arguments: argparse.Namespace, text: str | None) -> str:
@@ -187,7 +197,7 @@ async def find_service(
     client: Client, arguments: argparse.Namespace, text: str | None
 ) -> tuple[str, ServiceStatus]:
     """Return a deployed service and its app. An app of one service stands for it."""
-    name = await qualified_name(client, arguments, text, is_service=True)
+    name = await qualified_name(client, arguments, text, is_service=True, prefers_service=True)
     app = name.partition("/")[0]
     target = await find_target(client, name)
     if target.replica:

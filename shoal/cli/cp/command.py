@@ -14,7 +14,7 @@ from typing import NamedTuple
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.display import say
 from shoal.cli.apps.live_replicas import best_replica, service_replicas
-from shoal.cli.apps.targets import Replica, qualified_name, target_name
+from shoal.cli.apps.targets import Replica, qualified_service, target_name
 from shoal.cli.apps.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
@@ -77,7 +77,7 @@ def _check_sides(arguments: argparse.Namespace) -> None:
 
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     source, destination = arguments.source, arguments.destination
-    name = await qualified_name(client, arguments, source.service or destination.service)
+    name = await qualified_service(client, arguments, source.service or destination.service)
     replicas = await service_replicas(client, name)
     with on_interrupt("Interrupted. The copy may be incomplete."):
         if destination.service:
@@ -157,7 +157,11 @@ async def _upload(
         for name, missed in (await files.missed_below(place.path)).items():
             if await asyncio.to_thread(os.path.lexists, posixpath.join(local.path, name)):
                 say(f"warning: {missed}")
-    await files.write(place.directory, _archive(local, place.name))
+    if not await files.write(place.directory, _archive(local, place.name)):
+        say(
+            f"warning: {replica.host} runs Shoal before 0.6, so the copied files belong to the"
+            " container's user. If the app has another user, run chown with `shoal exec`"
+        )
     note = "" if mount else " (not in a volume: lost when the task is replaced)"
     say(f"Copied to {place.path} in {replica}{note}")
 

@@ -47,9 +47,11 @@ class TaskFiles:
     def read(self, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         return self._client.stream("GET", self._archive, query={"path": path})
 
-    async def write(self, directory: str, archive: AsyncIterable[bytes]) -> None:
-        query = {"path": directory, "copyUIDGID": "1", "noOverwriteDirNonDir": "1"}
-        await self._client.send("PUT", self._archive, body=archive, query=query)
+    async def write(self, directory: str, archive: AsyncIterable[bytes]) -> bool:
+        """Return whether existing files have kept their owners, which needs Shoal 0.6."""
+        flags = dict.fromkeys(("copyUIDGID", "noOverwriteDirNonDir", "inPlace"), "1")
+        query = {"path": directory, **flags}
+        return bool(await self._client.send("PUT", self._archive, body=archive, query=query))
 
     async def resolve(self, written: str) -> Destination:
         """Follow all symlinks of a path, whose parent must exist."""

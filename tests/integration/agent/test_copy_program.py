@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import subprocess
 import tarfile
 from pathlib import Path
@@ -70,3 +71,81 @@ def test_unpack_reaches_volume_whose_mount_point_is_a_symlink(tmp_path, target):
     _, outcome = finish(start(tmp_path / "root", **request), tarfile.TarInfo("new").tobuf())
     assert outcome == {}
     assert list(tmp_path.rglob("new")) == [tmp_path / "volume/new"]
+
+
+def archive_of(files):
+    """Return an archive of root's files; None stands for a directory."""
+    data = b""
+    for name, text in files.items():
+        member = tarfile.TarInfo(name)
+        if text is None:
+            member.type, member.mode, text = tarfile.DIRTYPE, 0o755, ""
+        member.size = len(text)
+        data += member.tobuf() + text.encode() + bytes(-len(text) % 512)
+    return data + bytes(1024)
+
+
+def unpack(root, files, **request):
+    request = {"do": "unpack", "path": "/", "no_overwrite": True, "in_place": True} | request
+    return finish(start(root, **request), archive_of(files))[1].get("message", "")
+
+
+@pytest.mark.parametrize(
+    ("options", "existing", "new"),
+    [
+        ({}, (33, 34), (1000, 1001)),
+        ({"owner": [0, 0]}, (33, 34), (1000, 1001)),
+        ({"owner": [7, 8]}, (33, 34), (7, 8)),
+        ({"in_place": False}, (0, 0), (0, 0)),
+    ],
+    ids=["no user", "root", "user", "docker cp"],
+)
+def test_unpack_in_place_keeps_owners_and_gives_new_files_to_the_app(
+    tmp_path, options, existing, new
+):
+    write_files(tmp_path, {"config/old": "", "config/sub/other": ""})
+    os.chown(config := tmp_path / "config", 1000, 1001)
+    for name in ("old", "sub"):
+        os.chown(config / name, 33, 34)
+    files = {"old": "edited", "sub": None, "new": None, "new/file": "", "implied/file": ""}
+    assert not unpack(tmp_path, files, path="/config", **options)
+    found = {
+        name: ((config / name).stat().st_uid, (config / name).stat().st_gid)
+        for name in (*files, "implied")
+    }
+    assert found == dict.fromkeys(found, new) | {"old": existing, "sub": existing}
+    assert (config / "old").read_text() == "edited"
+
+
+def test_unpack_in_place_keeps_the_mode_of_an_existing_directory(tmp_path):
+    (shared := tmp_path / "shared").mkdir()
+    shared.chmod(0o3777)
+    assert not unpack(tmp_path, {"shared": None})
+    assert shared.stat().st_mode & 0o7777 == 0o3777
+
+
+def file_mount(tmp_path, *, rw):
+    write_files(tmp_path, {"root/etc/other": "", "host.conf": "the old text"})
+    return [{"source": str(tmp_path / "host.conf"), "destination": "/etc/app.conf", "rw": rw}]
+
+
+@pytest.mark.parametrize("read_only", [False, True], ids=["writable root", "read-only root"])
+def test_unpack_in_place_writes_into_a_mounted_file(tmp_path, read_only):
+    request = {"path": "/etc", "mounts": file_mount(tmp_path, rw=True), "read_only": read_only}
+    assert not unpack(tmp_path / "root", {"app.conf": "new"}, **request)
+    assert (tmp_path / "host.conf").read_text() == "new"
+
+
+def test_unpack_in_place_refuses_only_a_change_of_a_read_only_file(tmp_path):
+    root, mounts = tmp_path / "root", file_mount(tmp_path, rw=False)
+    assert not unpack(root, {"etc/app.conf": "the old text"}, mounts=mounts)
+    for text in ("the new text", "the old"):
+        message = unpack(root, {"etc/app.conf": text}, mounts=mounts)
+        assert "/etc/app.conf is mounted read-only: change its source" in message
+    assert (tmp_path / "host.conf").read_text() == "the old text"
+
+
+def test_unpack_in_place_leaves_the_mount_point_of_a_secret(tmp_path):
+    write_files(tmp_path, {"run/key": ""})
+    assert "is a secret" in unpack(tmp_path, {"run/key": "new"}, hidden=["/run/key"])
+    assert not (tmp_path / "run/key").read_text()

@@ -5,7 +5,13 @@ from argparse import Namespace
 import pytest
 
 from shoal.cli.apps.app_selection import current_app, selected_app
-from shoal.cli.apps.targets import find_service, qualified_name, service_of, volume_name
+from shoal.cli.apps.targets import (
+    find_service,
+    qualified_name,
+    qualified_service,
+    service_of,
+    volume_name,
+)
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.apps.names import service_name
 from shoal.model.errors import InvalidArgument, NotFound
@@ -16,6 +22,8 @@ APPS = {
     "shop_db": ("postgres",),
     "api": ("server",),
     "my.blog": ("web", "x_y"),
+    "gitea": ("db", "gitea"),
+    "a-b": ("one", "two"),
 }
 
 
@@ -121,6 +129,29 @@ async def test_command_for_services_prefers_the_service_of_the_project():
         await find_service(Manager(), flag(), "shop")
     with pytest.raises(InvalidArgument, match="is a task"):
         await find_service(Manager(), flag(), "web.1")
+
+
+@pytest.mark.parametrize(
+    ("text", "app", "expected"),
+    [
+        ("gitea", "", "gitea/gitea"),
+        ("gitea", "gitea", "gitea/gitea"),
+        ("gitea.2", "", "gitea/gitea.2"),
+        ("a-b", "", "shop/a-b"),
+        ("api", "", "api"),
+        ("shop", "", "shop"),
+    ],
+)
+async def test_command_for_one_service_takes_the_service_that_is_named_like_an_app(
+    text, app, expected
+):
+    assert await qualified_service(Manager(), flag(app), text) == expected
+
+
+async def test_name_of_app_and_service_means_the_service_only_where_an_app_cannot_be_meant():
+    app, service = await find_service(Manager(), flag(), "gitea")
+    assert (app, service.name) == ("gitea", "gitea")
+    assert await qualified_name(Manager(), flag(), "gitea") == "gitea"
 
 
 def test_services_and_volumes_of_an_app_resolve_without_a_cluster():

@@ -42,6 +42,7 @@ class Node:
 
     async def send(self, method, route, body, query):
         self.archive = b"".join([chunk async for chunk in body])
+        return b'{"InPlace": true}'
 
     @asynccontextmanager
     async def stream(self, method, route, query):

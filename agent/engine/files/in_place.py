@@ -1,0 +1,98 @@
+"""Fits the members of an archive to a container's existing files, as `shoal cp` asks.
+
+Part of `copy_program`, so it runs in the container's root. Names are relative to the working
+directory.
+"""
+
+import os
+import posixpath
+import shutil
+import stat
+import tarfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import IO, Any
+
+_BUFFER = 1 << 16
+
+
+class NotReplaceable(Exception):
+    """A mount is in the way of a member. The message says what to do."""
+
+
+class InPlace:
+    """The rules of one copy.
+
+    Args:
+        user: the container's user and group, if it has one.
+        mounts: each with `destination` and `rw`.
+        hidden: the paths of secrets and configs that are not mounted here.
+    """
+
+    def __init__(
+        self,
+        user: Sequence[int] | None,
+        mounts: Sequence[Mapping[str, Any]],
+        hidden: Sequence[str],
+    ) -> None:
+        self._user = (user[0], user[1]) if user and user[0] else None
+        self._is_writable = {
+            posixpath.realpath(mount["destination"]): mount["rw"] for mount in mounts
+        }
+        self._hidden = frozenset(map(posixpath.realpath, hidden))
+
+    def write_if_mounted(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> bool:
+        """Write into a mounted file, which cannot be replaced. Return whether it is one."""
+        parent, name = posixpath.split(member.name)
+        path = posixpath.join(posixpath.realpath(parent), name)
+        if path in self._hidden:
+            raise NotReplaceable(f"{path} is a secret or config: change its source, and deploy")
+        if path not in self._is_writable or os.path.isdir(path):
+            return False
+        content = archive.extractfile(member) if member.isreg() else None
+        if content is None or not os.path.isfile(path):
+            raise NotReplaceable(
+                f"{path} is a mount, so only a regular file's content can be copied into it."
+                " If the source is a symlink, add -L"
+            )
+        if self._is_writable[path]:
+            with open(path, "wb") as file:
+                shutil.copyfileobj(content, file)
+        elif not _has_content(path, content):  # a copied directory may have it, unchanged
+            raise NotReplaceable(
+                f"{path} is mounted read-only: change its source and deploy, or mount it"
+                " writable"
+            )
+        return True
+
+    def fit(self, member: tarfile.TarInfo) -> None:
+        """Give a member the owner of what it replaces, or else one that lets the app write."""
+        try:
+            present = os.lstat(member.name)
+        except FileNotFoundError:
+            member.uid, member.gid = self._owner_in(posixpath.dirname(member.name))
+            return
+        member.uid, member.gid = present.st_uid, present.st_gid
+        if member.isdir() and stat.S_ISDIR(present.st_mode):
+            member.mode = stat.S_IMODE(present.st_mode)
+
+    def _owner_in(self, directory: str) -> tuple[int, int]:
+        """Return the owner of new entries in a directory, which is created if it is missing.
+
+        An app that starts as root and then changes its user has given its directories to it.
+        """
+        if directory and not os.path.lexists(directory):
+            owner = self._owner_in(posixpath.dirname(directory))
+            os.mkdir(directory)
+            with suppress(PermissionError):  # a file server may refuse, which tarfile accepts
+                os.chown(directory, *owner)
+        found = os.stat(directory or ".")
+        return self._user or (found.st_uid, found.st_gid)
+
+
+def _has_content(path: str, content: IO[bytes]) -> bool:
+    with open(path, "rb") as file:
+        while chunk := content.read(_BUFFER):
+            if file.read(len(chunk)) != chunk:
+                return False
+        return not file.read(1)
