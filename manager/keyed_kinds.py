@@ -60,7 +60,7 @@ from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.earlier_state import NodeAhead
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
-from shoal.model.git.sources import GitBranch, GitLog, GitSource
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
 from shoal.model.image_verification import ImageVerification
@@ -201,6 +201,7 @@ KINDS = (
     Kind(GitBranch, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitGrants, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitLog, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(GitRiskIDs, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewServices, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),

@@ -13,6 +13,7 @@ from manager.apps.commands.stop import Stop
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.container_data import restart_risks
 from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.plan.risk_confirmation import identified, unconfirmed
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -94,9 +95,12 @@ class LifecycleHandlers:
         return call.parts["app"], request.services, timeout
 
     async def _risks(self, call: Call, request: LifecycleRequest) -> tuple[RiskyChange, ...]:
-        view = self._operations.memory
-        services = named_services(view, call.parts["app"], request.services)
-        return await restart_risks(view, services.values(), self._ask)
+        """Return the risks that the request has not confirmed."""
+        view, app = self._operations.memory, call.parts["app"]
+        services = named_services(view, app, request.services)
+        found = await restart_risks(view, services.values(), self._ask)
+        risks = identified(self._operations.sealer, app, found)
+        return unconfirmed(view, risks, request.confirmed)
 
 
 async def _run(
@@ -108,7 +112,6 @@ async def _run(
     """Risks are warnings, unless the client has offered to ask its user."""
     await work.check()
     response, send = await lasting_stream(call)
-    risks = tuple(risk for risk in risks if risk.message not in (confirmed or ()))
     if risks and confirmed is not None:
         await send(DeployEvent(unconfirmed=risks))
         return response

@@ -57,7 +57,7 @@ from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.git.grants import GitGrants
-from shoal.model.git.sources import GitBranch, GitLog, GitSource
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_checks import AppFurtherTags, AppImageChecks
 from shoal.model.image_verification import ImageVerification
@@ -124,7 +124,8 @@ _NOT_LOGGED = (
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
-    *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers, FirstStarts),
+    *(GitBranch, GitLog, GitRiskIDs),
+    *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

@@ -10,6 +10,7 @@ from manager.apps.records.git_deploys import obstacle
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import followed_version, overruled, stored_versions
 from manager.git.branches import UNFINISHED, queued, successor
+from manager.git.waiting_risks import without_id
 from manager.view import View, is_stopped
 from shoal.model.api.git_sources import LIVE, BranchState
 from shoal.model.apps.lifecycle import ServiceStop
@@ -120,7 +121,8 @@ def _by_job(branch: GitBranch, result: GitResult, now: datetime) -> GitBranch:
             message = (
                 f"nothing was changed: `{branch.command('sync', '--yes')}` accepts the risks"
             )
-            return replace(ended, state=BranchState.UNCONFIRMED, message=message, risks=risks)
+            stored = tuple(map(without_id, risks))
+            return replace(ended, state=BranchState.UNCONFIRMED, message=message, risks=stored)
         case Failed(message=message) if result.is_temporary or result.is_denied:
             return replace(
                 ended, state=BranchState.RETRYING, message=message, earlier=branch.earlier

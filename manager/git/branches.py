@@ -16,7 +16,7 @@ from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import UPDATES, AppVersion
 from shoal.model.changes import Change, Delete
 from shoal.model.git.jobs import Branches, Failed
-from shoal.model.git.sources import GitBranch, GitLog, GitSource
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
 
 UNFINISHED = (*RUNNING, BranchState.RETRYING)
 
@@ -88,7 +88,8 @@ def with_commit(branch: GitBranch, name: str, commit: str, attempt: str) -> GitB
 
 
 def deletion(view: View, branch: GitBranch) -> tuple[Change, ...]:
-    return Delete(branch), *delete(view, GitLog, branch.app)
+    app = branch.app
+    return Delete(branch), *delete(view, GitLog, app), *delete(view, GitRiskIDs, app)
 
 
 def _deployed_commit(view: View, branch: GitBranch, own: AppVersion | None) -> str:

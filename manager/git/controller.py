@@ -20,6 +20,7 @@ from manager.git.decider import decide
 from manager.git.jobs import result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
+from manager.git.waiting_risks import storing_ids
 from manager.pauses import why_paused
 from manager.store.keyed_changes import put
 from manager.stored_values import StoredValues
@@ -35,6 +36,7 @@ from shoal.model.git.jobs import (
     GitEvent,
     GitJob,
     Remote,
+    Unconfirmed,
 )
 from shoal.model.git.reviews import review_scope
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
@@ -207,7 +209,7 @@ class Sources:
         self._context.jobs.start("wake", partial(asyncio.sleep, 0))
 
     def _with_log(self, group: Group) -> Group:
-        """Store the log when an attempt's rollout begins, and with its result."""
+        """Store the log when an attempt's rollout begins, and with its result and risks."""
         change = group.changes[0]
         if not (isinstance(change, Update) and isinstance(after := change.object, GitBranch)):
             return group
@@ -217,8 +219,10 @@ class Sources:
         if after.state != BranchState.DEPLOYING:
             last = "\n".join(run.log.since()[-_LAST_LINES:])
             run.log.add(line for line in self._ending(after, run) if line not in last)
-        stored = put(self._memory, sealed_log(self._sealer, after, run.log))
-        return replace(group, changes=(*group.changes, stored))
+        stored = [put(self._memory, sealed_log(self._sealer, after, run.log))]
+        if after.risks and isinstance(run.result, Unconfirmed):
+            stored.append(storing_ids(self._memory, after, run.result.risks))
+        return replace(group, changes=(*group.changes, *stored))
 
     def _ending(self, branch: GitBranch, run: _Run) -> Iterator[str]:
         """Yield the result, which a job cannot log if it has not seen its rollout end."""

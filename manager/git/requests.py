@@ -32,6 +32,7 @@ from manager.git.review_places import expiring
 from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
 from manager.git.urls import Location, parse_url, url_hint
+from manager.git.waiting_risks import waiting_risks
 from manager.pauses import GIT_SOURCES, why_paused
 from manager.reviews.claims import configure, settings_of
 from manager.reviews.values import ReviewValues
@@ -40,6 +41,7 @@ from manager.view import reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.api.git_sources import LIVE, RUNNING, BranchState, SourceRequest, SyncRequest
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import counted, utc_text
@@ -240,17 +242,20 @@ class SourceRequests:
 
     async def retry(self, app: str, request: SyncRequest) -> bool:
         """Try a branch's newest commit again, unless it runs. Return whether it is tried."""
-        was_written = await self._operations.writer.write(partial(self._retrying, app, request))
-        if was_written:
-            accepted = "; ".join(f"accepted: {risk}" for risk in request.confirmed[:3])
+        risks = await self._operations.writer.write(partial(self._retrying, app, request))
+        if risks is not None:
+            accepted = "; ".join(f"accepted: {risk.message}" for risk in risks[:3])
             detail = "; ".join(filter(None, (request.branch, accepted)))
             await self._operations.writer.record(GitSource.table, "sync", app, detail)
-        return was_written
+        return risks is not None
 
-    def _retrying(self, app: str, request: SyncRequest) -> tuple[Group, bool]:
+    def _retrying(
+        self, app: str, request: SyncRequest
+    ) -> tuple[Group, list[RiskyChange] | None]:
+        """Return the changes and the accepted risks; None if the commit is not tried."""
         view = self._memory
         if (branch := find_branch(view, existing_source(view, app), request.branch)) is None:
-            return Group(()), False
+            return Group(()), None
         if not branch.commit.id.startswith(request.commit):
             raise Conflict(
                 f"the newest commit of {branch.branch} is now {branch.commit.id[:7]}: see"
@@ -258,23 +263,24 @@ class SourceRequests:
             )
         review = view.keyed(ReviewApp, branch.app)
         if branch.is_review and (review is None or review.is_ending):
-            return Group(deletion(view, branch), "git sync"), True  # it is then found anew
+            return Group(deletion(view, branch), "git sync"), []  # it is then found anew
         is_gone, last = is_removed(view, branch), branch.earlier or branch
         is_replaced = is_gone or successor(view, last) is not None
         is_live = last.state in LIVE and not (is_replaced or self._needs_deploy(branch.app))
         is_coming = last.state in RUNNING and not is_gone
         if (is_live or is_coming) and branch.state != BranchState.RETRYING:
-            return Group(()), False
-        accepted = (risk.message for risk in branch.risks if risk.message in request.confirmed)
+            return Group(()), None
+        accepted = [r for r in waiting_risks(view, branch) if r.is_among(request.confirmed)]
+        confirmed = tuple(risk.confirmation for risk in accepted)
         is_retrying = branch.state == BranchState.RETRYING
         again = replace(
             queued(branch, branch.attempt if is_retrying else self._operations.ids.new()),
             is_refresh=branch.is_refresh and not is_replaced,
-            confirmed=tuple(accepted) if branch.risks else branch.confirmed,
+            confirmed=confirmed if branch.risks else branch.confirmed,
             had_services=False,
             earlier=branch.earlier if is_live else None,
         )
-        return Group((Update(again),), "git sync"), True
+        return Group((Update(again),), "git sync"), accepted
 
     def _needs_deploy(self, app: str) -> bool:
         """Whether a service is down, as without its image, or review values are newer."""

@@ -11,6 +11,7 @@ from manager.git.credentials import fingerprint, uses_ssh
 from manager.git.decider import failure_of
 from manager.git.review_places import ReviewPlaces
 from manager.git.settings import NO_DOMAIN
+from manager.git.waiting_risks import waiting_risks
 from manager.pauses import why_paused
 from manager.reviews.claims import settings_of
 from manager.view import View
@@ -93,7 +94,7 @@ def branch_status(view: View, source: GitSource, branch: GitBranch) -> BranchSta
         state=state,
         commit=branch.commit,
         message=message,
-        risks=branch.risks if state == BranchState.UNCONFIRMED else (),
+        risks=waiting_risks(view, branch) if state == BranchState.UNCONFIRMED else (),
         urls=tuple(sorted(urls)),
         attempt=branch.attempt,
         started=branch.started,

@@ -37,7 +37,7 @@ from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import ClusterError, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.git.reviews import ReviewApp, ReviewServices, is_own_domain
-from shoal.model.git.sources import GitBranch, GitLog
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.objects import KeyedObject, Node
 from shoal.model.replication.records import ReplicatedVolume
@@ -199,6 +199,6 @@ def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:
     keys = {record_key(image) for image in built if image.familiar_name.startswith(f"{app}-")}
     yield from filter(None, (view.keyed(DeployerImages, key) for key in sorted(keys)))
     # A source deletes its own records. Without them, it would deploy the branch again.
-    kept = (ReviewApp, GitBranch, GitLog)
+    kept = (ReviewApp, GitBranch, GitLog, GitRiskIDs)
     kinds = (kind for kind in kinds_of(Owner.APP, *Lifetime) if kind.record not in kept)
     yield from records_of(view, kinds, app)

@@ -5,6 +5,7 @@ joining manager over the verified connection; workers never get it. Each value i
 key name in the store, so a copy under another name cannot be decrypted.
 """
 
+import hmac
 import secrets
 
 from cryptography.exceptions import InvalidTag
@@ -14,6 +15,7 @@ from shoal.model.errors import Internal
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
+_DIGEST_BYTES = 16
 
 
 def new_data_key() -> bytes:
@@ -25,6 +27,12 @@ class Sealer:
 
     def __init__(self, key: bytes) -> None:
         self._aead = AESGCM(key)
+        self._digest_key = hmac.digest(key, b"shoal digests", "sha256")
+
+    def digest(self, plain: bytes, purpose: str) -> str:
+        """Return a hash that is the same on all managers, and that nobody else can compute."""
+        key = hmac.digest(self._digest_key, purpose.encode(), "sha256")
+        return hmac.digest(key, plain, "sha256")[:_DIGEST_BYTES].hex()
 
     def seal(self, plain: bytes, name: str) -> bytes:
         """Encrypt a value and bind it to `name`."""

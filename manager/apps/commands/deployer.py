@@ -32,6 +32,7 @@ from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import DeployPlan, ObjectStep
+from manager.apps.plan.risk_confirmation import unconfirmed
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.plan.steps import Action
 from manager.apps.records.adoption import adopted_history
@@ -327,7 +328,7 @@ class Deployer:
         await writer.check_room(Group((*first.all_changes, *first.version_changes)))
         for _ in range(len(first.objects) + ATTEMPTS):
             plan = planned.plan
-            risks = tuple(r for r in plan.risks if r.message not in (intent.confirmed or ()))
+            risks = unconfirmed(self._memory, plan.risks, intent.confirmed)
             if risks and intent.confirmed is not None:
                 raise UnconfirmedRisks(risks)
             if await uninterrupted(

@@ -50,6 +50,7 @@ from manager.apps.plan.privileges import (
     check_privileges,
     sources_of_deployer,
 )
+from manager.apps.plan.risk_confirmation import identified
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
@@ -146,7 +147,8 @@ class Pipeline:
         plan = await with_data_work(view, history, target, plan, operations.checks, ask)
         plan = await with_container_data(view, plan, ask)
         plan = await asyncio.to_thread(with_first_starts, view, target, plan)
-        return Planned(before, target, plan)
+        risks = identified(operations.sealer, target.app.name, plan.risks)
+        return Planned(before, target, replace(plan, risks=risks))
 
     async def _withheld(self, view: Tables, intent: Intent) -> Withheld:
         if isinstance(intent, Scale | Restore):  # they give no service another value

@@ -28,7 +28,7 @@ from shoal.model.backup import BackupSchedule, ConstraintWaivers
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_global, is_job, job_schedule
 from shoal.model.git.reviews import ReviewApp
-from shoal.model.git.sources import GitBranch, GitLog
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ids import NodeID
 from shoal.model.image_backups import ImageRestoreFailure
 from shoal.model.ingress.dns_records import DnsAddresses
@@ -260,6 +260,7 @@ def _forget_review_branches(view: View) -> Iterator[Change]:
         if branch.is_review and not is_removed(view, branch):
             yield Delete(branch)
             yield from delete(view, GitLog, branch.app)
+            yield from delete(view, GitRiskIDs, branch.app)
 
 
 def _is_held(view: View, service: Service) -> bool:

@@ -33,9 +33,9 @@ from shoal.model.api.shoal_routes import (
     APP_ROLLBACK,
     APP_STOP,
 )
-from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.apps.warnings import is_warning
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 
 
 def add_skip_data_check(parser: argparse.ArgumentParser) -> None:
@@ -78,6 +78,8 @@ class RolloutClient:
     collects the notices that are printed after the result, and `outcome` is that result.
     `confirmed` and `request_id` are those of the request; by default the ID is a new one.
     """
+
+    confirmation_advice = "Add --yes to accept all risks"
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client
@@ -139,10 +141,10 @@ class RolloutClient:
         """Ask the user to confirm new risky changes, if prompting is enabled."""
         if self.confirmed is None:
             return
-        if new := [risk for risk in risks if risk.message not in self.confirmed]:
+        if new := [risk for risk in risks if not risk.is_among(self.confirmed)]:
             with display.paused():
                 await confirm([risk.warning for risk in new])
-            self.confirmed += tuple(risk.message for risk in new)
+            self.confirmed += tuple(risk.confirmation for risk in new)
 
     @contextmanager
     def _following(self, display: Display) -> Iterator[Follower]:
@@ -160,15 +162,27 @@ class RolloutClient:
             raise
 
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
-        while True:
+        for rounds_left in reversed(range(MAX_CONFIRMATIONS + 1)):
             if "confirmed" in request.__struct_fields__:
                 request = replace(request, confirmed=self.confirmed)
             last = await self._send(route, request, display)
             if last.verdict is not None:
                 return last.verdict
-            self._is_asking = True
+            if not rounds_left:
+                break
+            sent, self._is_asking = self.confirmed, True
             await self.confirm_risks(last.unconfirmed, display)
             self._is_asking = False
+            if self.confirmed == sent:  # the same request would get the same answer
+                raise FailedPrecondition(
+                    f"nothing was changed: the manager at {self.client.url} does not recognize"
+                    " the confirmation of these risks, as happens before Shoal 0.6 if they name"
+                    f" another app. {self.confirmation_advice}"
+                )
+        raise FailedPrecondition(
+            "nothing was changed: the risks were different after each confirmation. Try again"
+            " when nothing else changes the app"
+        )
 
     async def _send(
         self, route: Route, request: msgspec.Struct, display: Display

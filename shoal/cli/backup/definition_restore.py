@@ -51,7 +51,7 @@ async def restore_with_definition(client: Client, arguments: argparse.Namespace)
         cluster=plan.cluster,
         definition=plan.definition,
         snapshots=tuple(volume.snapshot for volume in plan.volumes),
-        confirmed=tuple(risk.message for risk in plan.risks),
+        confirmed=tuple(risk.confirmation for risk in plan.risks),
         request_id=os.urandom(12).hex(),
     )
     status = None

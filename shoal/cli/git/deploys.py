@@ -22,6 +22,7 @@ from shoal.model.api.git_sources import (
     SourceStatus,
     SyncRequest,
 )
+from shoal.model.apps.risks import MAX_CONFIRMATIONS
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 
 
@@ -47,12 +48,12 @@ async def sync(client: Client, arguments: argparse.Namespace) -> int:
     status = _branch(await client.get(SOURCE_STATUS.path(app=app), SourceStatus), branch)
     if not (arguments.yes and status and status.state == BranchState.UNCONFIRMED):
         status = await deploy()
-    while status.state == BranchState.UNCONFIRMED:
+    for _ in range(1 if arguments.yes else MAX_CONFIRMATIONS):
+        if status.state != BranchState.UNCONFIRMED:
+            break
         warnings = tuple(risk.message for risk in status.risks)
         await confirm_warnings(warnings, "deploy", is_confirmed=arguments.yes)
-        status = await deploy(status.commit.id, warnings)
-        if arguments.yes:
-            break
+        status = await deploy(status.commit.id, tuple(r.confirmation for r in status.risks))
     return report(status)
 
 

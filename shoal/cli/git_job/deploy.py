@@ -95,6 +95,8 @@ class _RisksFound(FailedPrecondition):
 class _Rollout(RolloutClient):
     """Asks nobody: a risky change that is not confirmed stops the deploy."""
 
+    confirmation_advice = "Upgrade all managers, or deploy this commit with `shoal deploy`"
+
     def __init__(self, client: Client, app: str, work: DeployCommit) -> None:
         super().__init__(client, app)
         self.request_id = work.request_id
@@ -103,8 +105,8 @@ class _Rollout(RolloutClient):
 
     @override
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        self.risks |= {risk.message: risk for risk in risks}
-        if new := [risk for risk in self.risks.values() if risk.message not in self.confirmed]:
+        self.risks |= {risk.confirmation: risk for risk in risks}
+        if new := [risk for risk in self.risks.values() if not risk.is_among(self.confirmed)]:
             for risk in new:
                 display.note(risk.warning)
             raise _RisksFound("risky changes wait for an admin's confirmation")

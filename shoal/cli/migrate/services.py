@@ -16,6 +16,7 @@ from shoal.model.errors import NotFound, OutOfSequence, Unavailable
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 _LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
+_UPDATE_ATTEMPTS = 30
 _QUIET_SECONDS = 10
 _STEADY_SECONDS = 2
 """How long a task must run to count as started; a misconfigured one also runs briefly."""
@@ -23,13 +24,14 @@ _STEADY_SECONDS = 2
 
 async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]) -> None:
     follower = Follower()
-    while True:
+    for attempts_left in reversed(range(_UPDATE_ATTEMPTS)):
         now = await follower.poll(swarm.get, path, dict[str, Any])
         query = {"version": str(now["Version"]["Index"])}
         try:
             await swarm.send("POST", f"{path}/update", body=change(now["Spec"]), query=query)
         except OutOfSequence:  # Swarm also updates its services
-            continue
+            if not attempts_left:
+                raise
         else:
             return
 

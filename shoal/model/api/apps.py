@@ -74,8 +74,8 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         no_backup: do not back up the volumes before an image changes.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
-        confirmed: the risky changes that the user has accepted, by message. Any other risky
-            change blocks the deploy. If this field is absent, risky changes are only warnings.
+        confirmed: the risky changes that the user has accepted, by ID or message. Any other
+            blocks the deploy. If this field is absent, risky changes are only warnings.
         binds: the local contents of each bind source in the project folder, by path.
         commit: the checked-out commit, for the history.
         request_id: chosen by the client. A request with the ID of an earlier one only follows

@@ -20,6 +20,9 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import volume_mounts
 
+MAX_CONFIRMATIONS = 5
+"""How often a command asks about risks and sends its request again."""
+
 
 class RiskKind(StrEnum):
     """The kinds of risky changes. Clients must accept unknown kinds."""
@@ -47,11 +50,23 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
         kind: a `RiskKind`.
         service: its name in the project; empty if the risk concerns the whole app.
         message: what would happen, and how to avoid it. It never contains secret values.
+        id: what a client sends to confirm it; it changes with the risk. Empty in a forecast
+            that needs no confirmation, and from managers before 0.6.
     """
 
     kind: str
     service: str
     message: str
+    id: str = ""
+
+    @property
+    def confirmation(self) -> str:
+        """The entry of a request's `Confirmed` that accepts this risk."""
+        return self.id or self.message
+
+    def is_among(self, confirmed: Collection[str]) -> bool:
+        """Whether it is accepted. Clients before 0.6 accept a risk by its message."""
+        return self.confirmation in confirmed or self.message in confirmed
 
     @property
     def warning(self) -> str:

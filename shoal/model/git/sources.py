@@ -4,7 +4,7 @@ from datetime import datetime
 from shlex import join
 
 from shoal.model.apps.records import Commit
-from shoal.model.apps.risks import RiskyChange
+from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
 
 TOKEN_PREFIX = "git:"  # noqa: S105 - begins a name
@@ -49,6 +49,14 @@ class GitSource(KeyedObject, frozen=True, kw_only=True, gc=False):
     lacks_branch: bool = False
 
 
+class StoredRisk(FullJSON, frozen=True, kw_only=True):
+    """A `RiskyChange` without its ID, which is in `GitRiskIDs`."""
+
+    kind: str
+    service: str
+    message: str
+
+
 class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The newest commit of a branch and the attempt to deploy it, keyed by `app`.
 
@@ -57,7 +65,7 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
         state: a `BranchState`.
         attempt: the `RequestId` of its deploy. It stays over temporary failures.
         is_refresh: the attempt pulls the newest images for a commit that runs.
-        confirmed: the messages of the risks that an admin has accepted for this commit.
+        confirmed: the risks that an admin has accepted for this commit, by ID or message.
         begun: the version that the attempt's rollout deploys; 0 until that is stored.
         deployed: the last version that has succeeded with this commit, or 0.
         failures: the failed attempts in a row, and `message` the last result.
@@ -83,7 +91,7 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
     deployed: int = 0
     failures: int = 0
     message: str = ""
-    risks: tuple[RiskyChange, ...] = ()
+    risks: tuple[StoredRisk, ...] = ()
     had_services: bool = False
     inputs: str = ""
     earlier: "GitBranch | None" = None
@@ -102,6 +110,15 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
         """Return a `shoal git` command for this branch."""
         branch = (f"--branch={self.branch}",) if self.is_review else ()
         return join(("shoal", "git", verb, self.source, *branch, *flags))
+
+
+class GitRiskIDs(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The IDs of the risks that an attempt has ended with, keyed like its `GitBranch`."""
+
+    table = "git-risk-ids"
+
+    attempt: str
+    ids: tuple[str, ...]
 
 
 class GitLog(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -7,6 +7,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from shoal.cli.apps import rollout as rollout_module
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.apps.report import report
@@ -17,6 +18,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps import AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -119,3 +121,52 @@ async def test_warnings_are_printed_once_after_the_result(
     rollout = RolloutClient(client, "shop")
     assert await report(rollout, rollout.run(DeployRequest(document={}), PlainDisplay())) == 1
     assert capsys.readouterr().err == "know\n\nit failed\nwarning: act\n"
+
+
+@pytest.fixture
+def asked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The lines of a terminal whose user accepts every risk."""
+    lines: list[str] = []
+
+    async def confirm(shown: list[str]) -> None:
+        lines.extend(shown)
+
+    monkeypatch.setattr(rollout_module, "has_terminal", lambda: True)
+    monkeypatch.setattr(rollout_module, "confirm", confirm)
+    return lines
+
+
+def risky(risk_id: str = "") -> DeployEvent:
+    risk = RiskyChange(kind="volume-shared", service="web", message="(hidden)", id=risk_id)
+    return DeployEvent(unconfirmed=(risk,))
+
+
+@pytest.mark.parametrize(("risk_id", "sent"), [("1f", "1f"), ("", "(hidden)")])
+async def test_risk_is_confirmed_by_id_or_for_older_manager_by_text(
+    client: Client, router: Router, asked: list[str], risk_id: str, sent: str
+) -> None:
+    verdict = Verdict(succeeded=True, changed=True, summary="", status=AppStatus(name="shop"))
+    done = DeployEvent(verdict=replace(verdict, is_verified=True))
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", risky(risk_id), done)
+    rollout = RolloutClient(client, "shop")
+    assert (await rollout.run(DeployRequest(document={}), PlainDisplay())).succeeded
+    assert (rollout.confirmed, asked) == ((sent,), ["warning: (hidden)"])
+
+
+async def test_confirmation_that_the_manager_does_not_recognize_is_sent_once(
+    client: Client, router: Router, asked: list[str]
+) -> None:
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", risky(), risky())
+    rollout = RolloutClient(client, "shop")
+    with pytest.raises(FailedPrecondition, match=r"nothing was changed.*Add --yes"):
+        await rollout.run(DeployRequest(document={}), PlainDisplay())
+    assert (len(asked), rollout.has_begun) == (1, False)
+
+
+async def test_risks_that_keep_changing_end_the_command(
+    client: Client, router: Router, asked: list[str]
+) -> None:
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", *(risky(str(n)) for n in range(99)))
+    with pytest.raises(FailedPrecondition, match="different after each confirmation"):
+        await RolloutClient(client, "shop").run(DeployRequest(document={}), PlainDisplay())
+    assert len(asked) == MAX_CONFIRMATIONS

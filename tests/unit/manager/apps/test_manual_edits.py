@@ -129,7 +129,8 @@ async def test_scaling_and_draining_a_database_are_risky(api: Api) -> None:
     (risk,) = await client.get(f"{WEB}/risks?replicas=2")
     assert "2 replicas will write to volume shop_data" in risk["Message"]
     source = await edited(client, "replicas: 0", "replicas: 2")
-    assert (await post(client, f"{APP}/preview", source))["Risks"] == [risk]
+    (planned,) = (await post(client, f"{APP}/preview", source))["Risks"]
+    assert planned | {"ID": ""} == risk  # only a plan's risk is confirmed
     answer = await update(client, Mode={"Replicated": {"Replicas": 2}})
     assert answer["Warnings"] == [risk["Message"]]
 

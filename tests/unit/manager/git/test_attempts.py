@@ -15,10 +15,10 @@ from manager.view import is_stopped
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
-from shoal.model.changes import Delete, Update
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.git.jobs import ListBranches
-from shoal.model.git.sources import GitBranch, GitLog
+from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.rollouts import AppRollout
@@ -198,6 +198,21 @@ async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> 
     await cluster.sync(Confirmed=[risk.message])
     assert (await cluster.result()).state == "unconfirmed"
     await cluster.sync(Confirmed=[risk.message])
+    assert (await cluster.result()).state == "deployed"
+    assert cluster.git.deploys[-1].confirmed == (risk.id,)
+
+
+@with_git
+async def test_risk_that_an_older_leader_stored_is_confirmed_by_text(cluster: GitCluster):
+    await cluster.shop.deploy(project(web="old"), origin=ProjectOrigin(directory="/other"))
+    cluster.git.push({"Document": project(web="v2"), "Origin": {"Directory": "/shop"}}.copy)
+    await cluster.add()
+    await cluster.result()
+    without_ids = Group((Delete(cluster.memory.keyed(GitRiskIDs, "shop")),))
+    await cluster.manager.operations.writer.write(lambda: (without_ids, None))
+    (risk,) = (await cluster.result(1)).risks
+    assert not risk.id
+    await cluster.sync(Confirmed=[risk.confirmation])
     assert (await cluster.result()).state == "deployed"
 
 

@@ -50,7 +50,7 @@ async def test_commit_whose_migration_is_stopped_needs_a_confirmation(cluster) -
     (risk,) = (await cluster.result()).risks
     assert "shoal app start shop/db" in risk.message
     assert cluster.shop.images()["web"] == "v2"
-    await cluster.sync(Confirmed=[risk.message])
+    await cluster.sync(Confirmed=[risk.id])
     assert (await cluster.result()).state == "deployed"
 
 

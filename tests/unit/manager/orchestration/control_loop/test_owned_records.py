@@ -37,6 +37,7 @@ CUSTOM = {
     "GitSource": "can be added before the app exists, and has its own removal",
     "GitBranch": "goes with its source, which would otherwise deploy the commit again",
     "GitLog": "goes with its branch",
+    "GitRiskIDs": "goes with its branch",
     "ReviewSettings": "review apps do not need the app to be deployed",
     "ReviewServices": "is written by the removal of a review app, which needs it to the end",
     "ReviewApp": "tracks the removal of its app, and goes last",

@@ -145,6 +145,7 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+  ID: string;
 }
 
 export interface HistoryEntry {

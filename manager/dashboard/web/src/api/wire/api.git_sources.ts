@@ -30,6 +30,7 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+  ID: string;
 }
 
 export interface SourceRequest {

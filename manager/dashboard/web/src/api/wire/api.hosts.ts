@@ -40,6 +40,7 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+  ID: string;
 }
 
 export interface Inventory {

@@ -37,6 +37,7 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+  ID: string;
 }
 
 export interface PlannedVolume {

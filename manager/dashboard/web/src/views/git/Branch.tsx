@@ -117,7 +117,7 @@ export function Branch({ app, status, reload }: Props) {
 /** Keeps the commit and the risks with which the dialog opened, so that a newer push is not accepted unseen. */
 function Acceptance(status: BranchStatus) {
   const [{ Branch, Commit, Risks: risks }] = useState(status);
-  const request = { Branch, Commit: Commit.ID, Confirmed: risks.map(({ Message }) => Message) };
+  const request = { Branch, Commit: Commit.ID, Confirmed: risks.map(({ ID, Message }) => ID || Message) };
   return (
     <>
       <div>
