@@ -13,6 +13,7 @@ from manager.access.ownership import (
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import secret_and_config_ids
+from shoal.model.git.grants import GitGrants
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.objects import Network
 from shoal.model.task_labels import SERVICE_ID_LABEL
@@ -46,6 +47,8 @@ class VisibleObjects:
         for service in view.services():
             names = shown if service.id in self.ids else hidden
             names.update(mount.source for mount in volume_mounts(service.spec))
+        for app in apps:
+            shown.update(grants.volumes if (grants := view.keyed(GitGrants, app)) else ())
         self._hidden = hidden - shown - {"host", "bridge"}
 
     def has_container(self, labels: Mapping[str, str] | None) -> bool:

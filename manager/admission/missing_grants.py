@@ -15,7 +15,7 @@ from manager.view import View
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Delete
-from shoal.model.errors import PermissionDenied
+from shoal.model.errors import ErrorCode, PermissionDenied
 from shoal.model.git.grant_needs import needs_of, volumes_with_options
 from shoal.model.git.grants import Grant, GrantKind, grant_command
 from shoal.model.objects import Service
@@ -80,6 +80,7 @@ class GrantCheck:
 def _missing(
     app: str, needs: Mapping[Grant, str], held: Iterable[Grant], mounted: Collection[str]
 ) -> PermissionDenied:
+    """The gateway does not mask this message, so it may quote only the app's own specs."""
     subjects: dict[str, dict[str, None]] = {}
     wanted: dict[tuple[str, str], Grant] = {}
     for need, subject in needs.items():
@@ -97,7 +98,7 @@ def _missing(
         text += (
             ". If a volume may start empty, you can instead remove its `name` and `external`"
         )
-    return PermissionDenied(text)
+    return PermissionDenied(text).with_code(ErrorCode.NEEDS_GRANT)
 
 
 def _ungrantable(

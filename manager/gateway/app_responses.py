@@ -17,7 +17,7 @@ from shoal.common.engine_http.masking import MaskedStream, masked
 from shoal.model.api import docker_routes as docker
 from shoal.model.api.route import Route, Scope
 from shoal.model.apps.versions import app_of
-from shoal.model.errors import Unavailable
+from shoal.model.errors import ErrorCode, Unavailable
 
 _MESSAGES = frozenset(
     [
@@ -74,17 +74,19 @@ def confine(view: Tables, apps: tuple[str, ...], route: Route, answer: Response)
     is_list = route.app_scope is Scope.LIST and not answer.is_error
     if is_list or "json" in answer.headers.get("content-type", ""):
         answer.headers = {k: v for k, v in answer.headers.items() if k != "content-length"}
-        answer.body = _Filter(view, apps, route, is_list=is_list).applied(answer.body)
+        answer.body = _Filter(view, apps, route, is_error=answer.is_error).applied(answer.body)
 
 
 class _Filter:
     """Filters one response as it arrives."""
 
     def __init__(
-        self, view: Tables, apps: tuple[str, ...], route: Route, *, is_list: bool
+        self, view: Tables, apps: tuple[str, ...], route: Route, *, is_error: bool
     ) -> None:
+        is_list = route.app_scope is Scope.LIST and not is_error
         self._view = view
         self._route = route
+        self._is_error = is_error
         self._visible = VisibleObjects(view, apps)
         self._is_kept = LIST_FILTERS[route] if is_list else None
         self._is_array = is_list and route not in (docker.EVENTS, docker.VOLUME_LIST)
@@ -134,6 +136,9 @@ class _Filter:
         return None
 
     def _cleaned(self, value: Any) -> Any:
+        is_error = self._is_error and isinstance(value, dict)
+        if is_error and value.get("Code") == ErrorCode.NEEDS_GRANT:
+            return value  # an admin must be able to copy its command from the job's log
         if self._route in (docker.NETWORK_INSPECT, docker.NETWORK_LIST) and "Id" in value:
             value = {k: v for k, v in value.items() if k != "Services"} | {"Containers": {}}
         if self._route is docker.INFO:  # has the options of the cluster's log driver

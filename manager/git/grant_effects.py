@@ -1,6 +1,6 @@
 """Says what a push can do with a grant. Pure."""
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from pathlib import PurePosixPath
 
 from manager.view import View
@@ -22,8 +22,10 @@ _SYSTEM = (
 )
 
 
-def effect_of(view: View, app: str, grant: Grant, others: Collection[Grant]) -> str:
-    """Complete the sentence "A push can ..."."""
+def effect_of(
+    view: View, app: str, grant: Grant, others: Collection[Grant], sees: Callable[[str], bool]
+) -> str:
+    """Complete the sentence "A push can ...". Only apps that the reader `sees` are named."""
     verb = "read, change and delete" if grant.mode == WRITABLE else "read"
     if grant.kind == GrantKind.LOGIN:
         return f"run and build on every image of {grant.name}, but not read the password"
@@ -33,13 +35,16 @@ def effect_of(view: View, app: str, grant: Grant, others: Collection[Grant]) -> 
         )
     if grant.kind == GrantKind.HOST_PATH:
         return _of_path(grant, verb, others)
-    users = sorted(
-        service.spec.name
+    users = [
+        service.spec
         for service in view.services()
         if app_of(service.spec.labels) != app
         if any(mount.source == grant.name for mount in volume_mounts(service.spec))
-    )
-    shared = f", also mounted by {first_names(users, _NAMED)}" if users else ""
+    ]
+    names = sorted(spec.name for spec in users if sees(app_of(spec.labels)))
+    shared = f", also mounted by {first_names(names, _NAMED)}" if names else ""
+    if len(names) < len(users):
+        shared = ", also mounted outside this app"
     return f"{verb} all data in the volume {grant.name}{shared}{_sockets(grant)}"
 
 

@@ -15,6 +15,7 @@ from manager.git.status import existing_source
 from manager.source_grants import grants_of, mark_of
 from manager.store.keyed_changes import delete, put
 from manager.view import View
+from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.image_names import images_of
 from shoal.model.access.records import AppImages
 from shoal.model.api.git_grants import GrantsChange, GrantsStatus, GrantStatus
@@ -45,7 +46,8 @@ def grants_status(view: View, app: str) -> GrantsStatus:
         url=source.url,
         branch=source.branch,
         grants=tuple(
-            GrantStatus(**asdict(g), effect=effect_of(view, app, g, held)) for g in held
+            GrantStatus(**asdict(g), effect=effect_of(view, app, g, held, caller_sees))
+            for g in held
         ),
         lapsed=stored.grants if stored and not record else (),
     )

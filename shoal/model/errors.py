@@ -37,6 +37,7 @@ class ErrorCode(StrEnum):
     UNKNOWN_ROUTE = "UnknownRoute"
     NOT_A_MANAGER = "NotAManager"
     NEEDS_ADMIN = "NeedsAdmin"
+    NEEDS_GRANT = "NeedsGrant"
     FOLLOW_WITH_RANGE = "FollowWithRange"
     NODE_SILENT = "NodeSilent"
     UNREACHABLE = "Unreachable"

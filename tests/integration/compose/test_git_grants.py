@@ -2,23 +2,28 @@
 
 import asyncio
 import json
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from manager import pauses
+from manager.access.visible_objects import VisibleObjects
 from manager.apps.commands.image_update import update_intent
 from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.control.credentials import registry_auth_of
 from manager.control.image_logins import login_of, source_login
+from manager.gateway.app_responses import confine
 from manager.outdated.check import check_apps
 from manager.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller
+from shoal.common.engine_http.error_responses import response_to
 from shoal.model.access.image_names import NameChanges
 from shoal.model.api.apps import UpdateRequest
 from shoal.model.api.host_paths import PathKind
+from shoal.model.api.shoal_routes import APP_DEPLOY
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound, PermissionDenied
@@ -111,6 +116,41 @@ async def test_refusal_names_one_command_for_all_services(app: Source):
     assert await app.push(text) == ""
     assert await app.push(text.replace("v1", "v2")) == ""
     assert await app.push(compose("")) == ""
+
+
+async def _mount_in_other_app(app: Source, name: str) -> None:
+    mounts = [{"Type": "volume", "Source": name, "Target": "/m"}]
+    spec = {"Name": "player_web", "Labels": {"com.docker.stack.namespace": "player"}}
+    spec["TaskTemplate"] = {"ContainerSpec": {"Image": "v1", "Mounts": mounts}}
+    await app.git.send("POST", "/services/create", spec)
+
+
+@with_source
+async def test_gateway_leaves_the_names_in_a_grant_command(app: Source):
+    async def body():
+        yield response_to(refusal.value).body
+
+    await _mount_in_other_app(app, "media")
+    with acting_as(app.job), pytest.raises(PermissionDenied) as refusal:
+        await app.deploy(compose("volumes: ['m:/m', '/srv/player_web:/p']", MEDIA[1]))
+    headers = {"content-type": "application/json"}
+    answer = SimpleNamespace(is_error=True, headers=headers, body=body())
+    confine(app.git.memory, app.job.apps, APP_DEPLOY, answer)
+    text = b"".join([chunk async for chunk in answer.body]).decode()
+    assert "--volume media:rw" in text
+    assert "--host-path /srv/player_web:rw" in text
+
+
+@with_source
+async def test_token_sees_a_granted_volume_but_not_who_else_mounts_it(app: Source):
+    await _mount_in_other_app(app, "media")
+    (grant,) = (await app.grant("volume media"))["Grants"]
+    assert "also mounted by player_web" in grant["Effect"]
+    (listing,) = await app.git.send("GET", "shop/git/grants", caller=TOKEN)
+    assert b"volume media, also mounted outside this app" in listing
+    assert b"player" not in listing
+    visible = VisibleObjects(app.git.memory, TOKEN.apps)
+    assert visible.redacted("volume media, player_web") == "volume media, (hidden)"
 
 
 @with_source
