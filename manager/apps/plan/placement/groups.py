@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from manager.apps.plan.placement.host_calls import meeting_on_host
 from manager.apps.plan.placement.members import Member, volume_names
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
 from manager.apps.plan.placement.room import Room, Usage
@@ -42,6 +43,7 @@ class Reason(Enum):
     DATA = auto()
     NAMESPACE = auto()
     DIRECTORY = auto()
+    HOST = auto()
     LOOPBACK = auto()
     SOCKET = auto()
 
@@ -159,6 +161,8 @@ class Grouping:
             yield Link(
                 Reason.DIRECTORY, [need.member.name, *need.makers], f"host path {need.path}"
             )
+        if meeting := meeting_on_host(self._members):
+            yield Link(Reason.HOST, meeting)
         replicated = [member for member in self._members if not is_global(member.spec)]
         if loopback := [member.name for member in replicated if has_loopback_port(member.spec)]:
             yield Link(Reason.LOOPBACK, loopback)
@@ -212,6 +216,16 @@ class Grouping:
             return bool(common)
         if link.reason is not Reason.DIRECTORY and first.member_groups & second.member_groups:
             return False
+        if link.reason is Reason.HOST:
+            # Services that run apart may open the same port, or be known by their nodes.
+            members = (*first.members, *second.members)
+            common = common.intersection(
+                *(
+                    member.running
+                    for member in members
+                    if member.running and not member.is_forced
+                )
+            )
         usage = first.usage + second.usage
         common &= first.suitable & second.suitable
         return any(self._room.fits(usage, node) for node in common)

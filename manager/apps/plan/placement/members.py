@@ -31,6 +31,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         is_changed: the deploy creates or updates it.
         is_replaced: all its tasks are replaced.
+        is_forced: the user has asked for new tasks.
         running: the nodes of its current tasks.
         allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
         rules: its stored path rules, by path.
@@ -49,6 +50,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     must_exist: frozenset[str]
     depends_on: frozenset[str] = frozenset()
     group: str = ""
+    is_forced: bool = False
 
     @property
     def name(self) -> str:
@@ -96,6 +98,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
         before=step.before,
         is_changed=step.action is not Action.KEEP,
         is_replaced=not staying_tasks(view, step),
+        is_forced=spec.name in target.forced,
         running=frozenset(t.node_id for t in live_tasks(view, [spec.name]) if t.node_id),
         allowed=frozenset(
             node.id

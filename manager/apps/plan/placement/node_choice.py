@@ -74,6 +74,9 @@ class NodeChoice:
         has_ports = any(is_single_with_ports(member.spec) for member in group.members)
         if group.reasons or group.member_groups or has_ports:
             earlier.update(node for member in group.members for node in member.running)
+        if Reason.HOST in group.reasons:  # only a service that the user recreates moves
+            staying = (m for m in group.members if not m.is_forced)
+            earlier = Counter(node for member in staying for node in member.running) or earlier
         if Reason.LOOPBACK in group.reasons:
             group.left = next((r.left for r in stored if r.left in group.required), None)
         paths = [need for need in group.needs if need.use is not PathUse.PER_NODE]

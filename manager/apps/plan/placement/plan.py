@@ -12,6 +12,7 @@ from manager.apps.plan.placement.colocation_notices import (
     share_warnings,
 )
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
+from manager.apps.plan.placement.host_call_notices import host_call_report
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
@@ -105,9 +106,11 @@ def with_placement(
     notices += news
     changes = _changes(view, app, _all_rules(view, app, members, rules), _groups(nodes), now)
     is_news = any(step.action in (Action.CREATE, Action.RECREATE) for step in plan.services)
+    calls = host_call_report(view, members, grouping, nodes, room)
     (notices if changes or is_news else details).extend(
-        group_notices(view, members, grouping, nodes)
+        (*group_notices(view, members, grouping, nodes), *calls.notices)
     )
+    warnings = (*crowding_warnings(needs), *share_warnings(view, needs), *calls.warnings)
     plan = _with_members(
         plan, [MemberReport(view, g, members, grouping, nodes) for g in groups]
     )
@@ -117,7 +120,7 @@ def with_placement(
         version_changes=(*plan.version_changes, *changes),
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
-        warnings=(*plan.warnings, *crowding_warnings(needs), *share_warnings(view, needs)),
+        warnings=(*plan.warnings, *warnings),
     )
 
 
