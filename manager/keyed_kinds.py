@@ -57,6 +57,7 @@ from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.data_work import DataWork, VersionBackups
+from shoal.model.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.earlier_state import NodeAhead
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
@@ -194,6 +195,7 @@ KINDS = (
     Kind(StopSnapshots, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
+    Kind(AppDockerenv, Owner.APP, Lifetime.CUSTOM),
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
     Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
@@ -211,6 +213,7 @@ KINDS = (
     Kind(ServiceStop, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceScale, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceUptime, Owner.SERVICE, Lifetime.OWNER),
+    Kind(ServiceDockerenv, Owner.SERVICE, Lifetime.OWNER),
     Kind(OneOff, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.OWNER),

@@ -1168,6 +1168,7 @@ class AssignedTask(_message.Message):
     IS_SPARED_FIELD_NUMBER: _builtins.int
     MAY_START_SLOWLY_FIELD_NUMBER: _builtins.int
     LOCAL_RESTARTS_FIELD_NUMBER: _builtins.int
+    DOCKERENV_FIELD_NUMBER: _builtins.int
     NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
@@ -1184,6 +1185,7 @@ class AssignedTask(_message.Message):
     is_last: _builtins.bool
     is_spared: _builtins.bool
     may_start_slowly: _builtins.bool
+    dockerenv: _builtins.str
     @_builtins.property
     def container(self) -> Global___ContainerSpec: ...
     @_builtins.property
@@ -1231,11 +1233,12 @@ class AssignedTask(_message.Message):
         is_spared: _builtins.bool = ...,
         may_start_slowly: _builtins.bool = ...,
         local_restarts: Global___LocalRestarts | None = ...,
+        dockerenv: _builtins.str = ...,
         namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "dockerenv", b"dockerenv", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -19,6 +19,7 @@ from agent.engine.volume_replacement import (
     replacement,
     running_users,
     staging_directory,
+    travelling_labels,
 )
 from agent.volumes import archives
 from agent.volumes.child_calls import answering
@@ -30,6 +31,7 @@ from shoal.common.engine_http.router import Handler, Router, handlers_of, handle
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.project_binds import SeedState
+from shoal.model.dockerenv import VolumeUsers, with_users
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -65,6 +67,11 @@ class VolumeArchiveHandlers:
     async def use(self, call: Call) -> web.StreamResponse:
         return call.json(await self._use(call.text("name")))
 
+    @handles(shoal_routes.VOLUME_DOCKERENV)
+    async def dockerenv_users(self, call: Call) -> web.StreamResponse:
+        users = await self._engine.dockerenv.users(call.texts("name"))
+        return call.json(VolumeUsers(volumes=users))
+
     @handles(shoal_routes.VOLUME_SEED_STATE)
     async def seed_state(self, call: Call) -> web.StreamResponse:
         try:
@@ -92,9 +99,10 @@ class VolumeArchiveHandlers:
         self._volumes.claim(volume.name, reader)
         stream = None
         try:
+            users = await self._engine.dockerenv.users([volume.name], skips_closed=False)
             async with files_to_read(self._engine, volume.name) as files:
                 stream = await call.stream("application/gzip")
-                await archives.pack(files, stream.write)
+                await archives.pack(files, stream.write, users[volume.name])
         except ClusterError as error:
             if stream is None:
                 raise
@@ -117,7 +125,8 @@ class VolumeArchiveHandlers:
         }
         await self._check_replaceable(call)
         async with staging_directory(self._engine) as staged:
-            await archives.unpack(call.chunks(1 << 18), staged)
+            users = await archives.unpack(call.chunks(1 << 18), staged)
+            labels = with_users({}, users) | labels
             check = partial(self._check_replaceable, call)
             async with replacement(self._engine, name, staged, labels, check) as replace:
                 await replace()
@@ -173,7 +182,7 @@ class VolumeArchiveHandlers:
         async with self._querying(name):
             files = Path(volume.mountpoint)
             has_files = not await self._volumes.on_files(name, partial(is_empty, files))
-            labels = await self._engine.seeder.labels(volume)
+            labels = await travelling_labels(self._engine, volume)
             # For a replicated volume, this is the mount point: a lookup in it could stall.
             disk = await asyncio.to_thread(
                 shutil.disk_usage, self._volumes.mount_of(name) or files

@@ -36,6 +36,7 @@ from agent.engine.volume_replacement import (
     files_to_read,
     plain_volume,
     staging_directory,
+    travelling_labels,
 )
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
@@ -108,7 +109,7 @@ class VolumeBackup:
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
         labels, users = (
-            await self._engine.seeder.labels(self._volume),
+            await travelling_labels(self._engine, self._volume),
             await self._survey.users(),
         )
         content, dump = SnapshotContent(labels=labels), None

@@ -68,7 +68,11 @@ class _OtherFiles:
 
 
 class DumpLoading:
-    """Loads one dump. `report` is called with each step."""
+    """Loads one dump. `report` is called with each step.
+
+    Attributes:
+        has_dockerenv: the service will have `/.dockerenv` on the restored volume.
+    """
 
     def __init__(
         self,
@@ -86,6 +90,7 @@ class DumpLoading:
         self._loader = loader
         self._kind = kind
         self._report = report
+        self.has_dockerenv = False
         self._is_started = False
         self._is_repair = False
         self._directory: str | None = None
@@ -195,6 +200,7 @@ class DumpLoading:
         """Run the service on `target`; a known database accepts connections in the block."""
         service = self._new_service()
         service.directory, service.bypassed = self._directory, self._bypassed
+        service.has_dockerenv = self.has_dockerenv
         async with service.running(volume, target) as container:
             launch = launch_of(container)
             self._env = launch.env

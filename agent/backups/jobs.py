@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -32,6 +32,9 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.random_values import new_hex_id
+from shoal.model import dockerenv
+from shoal.model.assignment import AssignedTask
+from shoal.model.dockerenv import Default
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.volume_jobs import (
     BackedUp,
@@ -188,4 +191,13 @@ class VolumeJobs:
         (target := directory / FILES_DIRECTORY).mkdir()
         images = self._images()
         loading = DumpLoading(self._engine, self._store, images, job.loader, job.format, report)
+        loading.has_dockerenv = _will_have_dockerenv(job.loader.task, job.labels)
         return await loading.run(job.volume, restic, job.snapshot, target)
+
+
+def _will_have_dockerenv(task: AssignedTask, volume_labels: Mapping[str, str]) -> bool:
+    """A dump must be loaded to where its service will look for it."""
+    if (asked := dockerenv.requested(task.labels)) is not None:
+        return asked
+    volumes = {"restored": dockerenv.users_in(volume_labels)}
+    return dockerenv.decide(task.service_name, Default(task.dockerenv), volumes).has_file

@@ -32,7 +32,7 @@ from agent.backups.server_start import Delay, starts_server
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine import image_defaults
 from agent.engine.container import Container
-from agent.engine.container_create import config_of, config_of_image
+from agent.engine.container_create import Extras, config_of, config_of_image
 from agent.engine.controller import mount_of_file
 from agent.engine.engine import Engine
 from agent.engine.records import MountPoint
@@ -86,6 +86,7 @@ class TemporaryService:
             None leaves that to the image.
         bypassed: why the server runs without the service's command, if it does. Set it
             beforehand to skip the attempt with that command.
+        has_dockerenv: the container gets `/.dockerenv`.
     """
 
     def __init__(
@@ -110,6 +111,7 @@ class TemporaryService:
         self.checks_health = False
         self.directory: str | None = None
         self.bypassed = ""
+        self.has_dockerenv = False
 
     @asynccontextmanager
     async def running(self, volume: str, files: Path) -> AsyncIterator[Container]:
@@ -219,6 +221,7 @@ class TemporaryService:
             f"{self._loader.task.service_name}.restore.{self._id}",
             labels={RESTORE_LABEL: self._id},
             files=await self._provide_files(),
+            extras=Extras(dockerenv=self.has_dockerenv),
         )
         container = self._engine.find(created)
         await seeds.prepare(container)

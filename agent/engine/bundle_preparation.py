@@ -31,6 +31,7 @@ from agent.runtime.oci import cdi, resources, rootfs
 from agent.runtime.oci.bundle import oci_config
 from agent.runtime.oci.capabilities import capabilities
 from agent.runtime.oci.host_limits import check_ulimits
+from agent.runtime.oci.init_layer import with_init_layer
 from agent.runtime.oci.mounts import TMPFS_DEFAULTS
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, ResolvedMount
@@ -340,6 +341,8 @@ class BundlePreparer:
 
 def _mount_root(container: Container, layers: Sequence[Path]) -> Path:
     """Mount the rootfs and create WORKDIR, which `docker cp` may need pre-start."""
+    if layers and container.record.has_dockerenv:
+        layers = with_init_layer(container.directory / ROOT, layers)
     root = rootfs.mount(container.directory / ROOT, layers)
     if container.record.config.working_dir:
         rootfs.create_workdir(root, container.record.config.working_dir)

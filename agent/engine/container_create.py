@@ -13,6 +13,7 @@ from agent.engine import image_defaults, monitor_files, records, shared_namespac
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.container_index import Registry
+from agent.engine.dockerenv import DockerenvChoice
 from agent.engine.grace_periods import grace_warnings
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import with_log_defaults
@@ -27,12 +28,11 @@ from agent.engine.networks.endpoint_settings import (
     requested_networks,
 )
 from agent.engine.networks.published_ports import single_ports
-from agent.engine.records import JoinedNetwork, MountPoint, NetworkKind, Record, TmpfsMount
+from agent.engine.records import JoinedNetwork, MountPoint, NetworkKind, Record
 from agent.engine.request_validation import check
 from agent.engine.usable_defaults import usable_defaults
 from agent.images.image import Image, platform_of
 from agent.images.platforms import fits, parse_platform
-from agent.images.store import ImageStore
 from agent.network.desired_state import Attachment
 from agent.runtime.oci.bundle import MASKED_PATHS, READONLY_PATHS, restricted_paths
 from agent.runtime.oci.security import security
@@ -46,10 +46,27 @@ from shoal.model.container import (
     HostConfig,
     RestartPolicy,
 )
+from shoal.model.dockerenv import Default
+from shoal.model.dockerenv import requested as requested_dockerenv
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 _SHM_SIZE = 64 << 20
+
+
+class Extras(msgspec.Struct, frozen=True, kw_only=True):
+    """What a container gets without asking for it.
+
+    Attributes:
+        image_volumes: if false, a VOLUME is an ordinary directory.
+        dockerenv: with a boolean, labels and volumes have no say about `/.dockerenv`.
+    """
+
+    image_volumes: bool = True
+    dockerenv: Default | bool = Default.UNLESS_OLD_VOLUME
+
+
+USUAL_EXTRAS = Extras()
 
 
 class ContainerCreator:
@@ -59,8 +76,8 @@ class ContainerCreator:
         self,
         directories: Directories,
         registry: Registry,
-        images: ImageStore,
         mount_points: MountPoints,
+        dockerenv: DockerenvChoice,
         host_features: HostFeatures,
         network_endpoints: NetworkEndpoints,
         clock: Clock,
@@ -68,7 +85,8 @@ class ContainerCreator:
         self._network_endpoints = network_endpoints
         self._directories = directories
         self._registry = registry
-        self._images = images
+        self._images = mount_points.images
+        self._dockerenv = dockerenv
         self._mount_points = mount_points
         self._host_features = host_features
         self._clock = clock
@@ -83,18 +101,19 @@ class ContainerCreator:
         attachments: Sequence[Attachment] = (),
         labels: Mapping[str, str] | None = None,
         files: Sequence[MountPoint] = (),
-        image_volumes: bool = True,
+        extras: Extras = USUAL_EXTRAS,
     ) -> tuple[Container, list[str]]:
         """Return the new container, and warnings.
 
         For a task's container, `owner` is the task's id. `attachments` and `labels` override
-        the request's networks and labels; `files` are extra file mounts. If `image_volumes` is
-        false, a VOLUME is an ordinary directory.
+        the request's networks and labels; `files` are extra file mounts.
         """
         check_shared_network(request)
         image = self._images.find(request.image)
         await self._wait_for_turn()
-        config, left_out = await _merged_config(request, image, labels, volumes=image_volumes)
+        config, left_out = await _merged_config(
+            request, image, labels, volumes=extras.image_volumes
+        )
         host, warnings = await self._checked_host_config(config, request.host_config)
         command, tmpfs = image_defaults.command_line(config), requests.tmpfs(host)
         container_id = new_hex_id()
@@ -106,39 +125,37 @@ class ContainerCreator:
             for network, settings in requested.items():
                 joined.append(await self._resolve(network, settings, container_id, name))
             self._images.acquire(image.id, container_id)
-            mounts, populate = await self._create_mounts(
-                container_id, config, host, tmpfs, owner
+            record = Record(
+                id=container_id,
+                name=name,
+                created_at=self._clock.now(),
+                image_id=image.id,
+                config=_with_hostname(config, container_id, host),
+                host_config=host,
+                networking=request.networking_config,
+                command=command,
+                tmpfs=tmpfs,
+                files=tuple(files),
+                network=network_kind,
+                joined=tuple(joined),
+                attachments=tuple(attachments),
+                links=self._network_endpoints.links.resolve(host),
+                owner=owner,
             )
-            container = self._create_on_disk(
-                Record(
-                    id=container_id,
-                    name=name,
-                    created_at=self._clock.now(),
-                    image_id=image.id,
-                    config=_with_hostname(config, container_id, host),
-                    host_config=host,
-                    networking=request.networking_config,
-                    command=command,
-                    mounts=mounts,
-                    tmpfs=tmpfs,
-                    files=tuple(files),
-                    populate=populate,
-                    network=network_kind,
-                    joined=tuple(joined),
-                    attachments=tuple(attachments),
-                    links=self._network_endpoints.links.resolve(host),
-                    owner=owner,
-                )
-            )
-            for owner_of_image, image_id in images_by_owner(container.record).items():
-                self._images.acquire(image_id, owner_of_image, lambda: container.state.running)
+            record, withheld = await self._with_mounts(record, labels or request.labels, extras)
+            container = self._create_on_disk(record)
+            self._acquire_mounted_images(container)
         except BaseException:
             await self._undo(container_id, name, joined)
             raise
         self._registry.add(container)
         self._mount_points.release_claims(container_id)
         warnings += _warnings(request.host_config, image, self._host_features.machine)
-        return container, left_out + warnings + grace_warnings(config.stop_timeout)
+        return container, left_out + warnings + withheld + grace_warnings(config.stop_timeout)
+
+    def _acquire_mounted_images(self, container: Container) -> None:
+        for owner, image_id in images_by_owner(container.record).items():
+            self._images.acquire(image_id, owner, lambda: container.state.running)
 
     async def _wait_for_turn(self) -> None:
         """Let the event loop run between creations, so that the first of many start at once."""
@@ -156,19 +173,23 @@ class ContainerCreator:
         monitor_files.remove(self._directories.containers / container_id)
         remove_tree_if_possible(self._directories.containers / container_id)
 
-    async def _create_mounts(
-        self,
-        container_id: str,
-        config: ContainerConfig,
-        host: HostConfig,
-        tmpfs: Sequence[TmpfsMount],
-        owner: str,
-    ) -> tuple[tuple[MountPoint, ...], tuple[str, ...]]:
-        tmpfs_destinations = {mount.destination for mount in tmpfs}
-        service = config.labels.get(SERVICE_NAME_LABEL, "") if owner else ""
-        return await self._mount_points.make(
-            container_id, config, host, tmpfs_destinations, service
+    async def _with_mounts(
+        self, record: Record, labels: Mapping[str, str], extras: Extras
+    ) -> tuple[Record, list[str]]:
+        """Create the mounts, which decide about `/.dockerenv`. `labels` lack the image's."""
+        requested_dockerenv(labels)  # refuse a wrong value before a volume is made
+        config, is_task = record.config, bool(record.owner)
+        tmpfs_destinations = {mount.destination for mount in record.tmpfs}
+        service = config.labels.get(SERVICE_NAME_LABEL, "") if is_task else ""
+        mounts, populate = await self._mount_points.make(
+            record.id, config, record.host_config, tmpfs_destinations, service
         )
+        has_dockerenv, warnings = await self._dockerenv.choose(
+            labels, extras.dockerenv, mounts, is_task=is_task
+        )
+        return replace(
+            record, mounts=mounts, populate=populate, has_dockerenv=has_dockerenv
+        ), warnings
 
     async def _checked_host_config(
         self, config: ContainerConfig, requested: HostConfig

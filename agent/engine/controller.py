@@ -15,6 +15,7 @@ import structlog
 from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
+from agent.engine.container_create import Extras
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.crashed_tasks import CrashedTask
 from agent.engine.engine import Engine
@@ -29,6 +30,7 @@ from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, Crashed, OwnerEnded, RuntimeFailure
 from agent.task_delays import report_delay
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
+from shoal.model.dockerenv import Default
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
@@ -149,6 +151,7 @@ class EngineController:
             attachments=attachments_of(self._task),
             labels=self._task.labels,
             files=[mount_of_file(file) for file in files],
+            extras=Extras(dockerenv=Default(self._task.dockerenv)),
         )
 
     async def start(self) -> None:

@@ -33,7 +33,7 @@ from agent.engine.adoption import Adoption
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.bundle_preparation import BundlePreparer, HostFeatures
 from agent.engine.container import Container, Directories
-from agent.engine.container_create import ContainerCreator
+from agent.engine.container_create import USUAL_EXTRAS, ContainerCreator, Extras
 from agent.engine.container_index import Registry
 from agent.engine.container_queries import ContainerQueries
 from agent.engine.container_remove import ContainerRemover
@@ -41,6 +41,7 @@ from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.damaged_records import keep_lost_volumes, load_containers
 from agent.engine.data_watch import DataWatch
+from agent.engine.dockerenv import DockerenvChoice
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
@@ -174,15 +175,8 @@ class Engine:
         self.log_forwarding = LogForwarding(self.logs, self.plugins, links.run_loop)
         self.lifecycle = self._new_lifecycle()
         self.replicated = ReplicatedVolumes(volumes, self.registry, self.lifecycle, clock)
-        self._creator = ContainerCreator(
-            self._directories,
-            self.registry,
-            images,
-            MountPoints(self.registry, volumes, images, state, self.plugins),
-            settings.host_features,
-            self.network_endpoints,
-            clock,
-        )
+        self.dockerenv = DockerenvChoice(volumes, self.plugins.records, self.replicated)
+        self._creator = self._new_creator(state)
         self.container_files = ContainerFiles(self._preparer, images)
         self.data_watch = DataWatch(self.registry, volumes, images.layers, clock)
         self.execs = Execs(runtime, self._preparer, self.events)
@@ -221,6 +215,17 @@ class Engine:
     def _new_endpoints(self, legacy_links: Links) -> NetworkEndpoints:
         cluster, dns = self._links.endpoints, self._links.dns
         return NetworkEndpoints(self.networks, self.networking, legacy_links, cluster, dns)
+
+    def _new_creator(self, state: Path) -> ContainerCreator:
+        return ContainerCreator(
+            self._directories,
+            self.registry,
+            MountPoints(self.registry, self.volumes, self._images, state, self.plugins),
+            self.dockerenv,
+            self.host_features,
+            self.network_endpoints,
+            self._clock,
+        )
 
     def _new_lifecycle(self) -> Lifecycle:
         runtime, preparer, logs = self.runtime, self._preparer, self.log_forwarding
@@ -351,7 +356,7 @@ class Engine:
         attachments: Sequence[desired_state.Attachment] = (),
         labels: Mapping[str, str] | None = None,
         files: Sequence[MountPoint] = (),
-        image_volumes: bool = True,
+        extras: Extras = USUAL_EXTRAS,
     ) -> tuple[str, list[str]]:
         """Create a container; return its id and warnings. See `ContainerCreator.create`."""
         container, warnings = await self._creator.create(
@@ -361,7 +366,7 @@ class Engine:
             attachments=attachments,
             labels=labels,
             files=files,
-            image_volumes=image_volumes,
+            extras=extras,
         )
         self.lifecycle.publish(container, "create")
         record = container.record

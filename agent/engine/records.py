@@ -173,6 +173,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
         apparmor_profile: its AppArmor profile as of its last start; empty without AppArmor.
         last_addresses: the IP addresses that it had on each network, by the network's id.
         last_ports: the host ports that a task's container had, for a local restart.
+        has_dockerenv: it has the layer with `/.dockerenv` and `/etc/mtab`.
     """
 
     networking: NetworkingConfig = NetworkingConfig()
@@ -195,6 +196,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
     apparmor_profile: str = ""
     last_addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
     last_ports: tuple[PortBinding, ...] = ()
+    has_dockerenv: bool = False
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:

@@ -10,11 +10,12 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.volumes import archives, replicated_files
+from agent.volumes import archives, replicated_files, users_file
 from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
+from shoal.model.dockerenv import users_in, with_users
 from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
@@ -37,6 +38,13 @@ def plain_volume(engine: Engine, name: str) -> Volume:
             f"volume {name} only mounts {volume.options.get('device')}: back that up"
         )
     return volume
+
+
+async def travelling_labels(engine: Engine, volume: Volume) -> Mapping[str, str]:
+    """Return a volume's labels with the facts that `replacement` gives its copy."""
+    read = partial(users_file.read, Path(volume.mountpoint))
+    users = await engine.volumes.on_files(volume.name, read)
+    return with_users(await engine.seeder.labels(volume), users)
 
 
 def running_users(engine: Engine, name: str) -> list[Container]:
@@ -115,6 +123,7 @@ async def _replace_directory(
         check_unused(engine, name)
         async with engine.seeder.replacing(volume, labels):
             archives.exchange(staged, Path(volume.mountpoint))
+            users_file.take_over(Path(volume.mountpoint), users_in(labels))
             await asyncio.to_thread(sync_file_system, staged)
     await asyncio.to_thread(engine.volumes.unmark, name)
     engine.events.publish("volume", "create", name, {"driver": "local"})
@@ -134,7 +143,9 @@ async def _replace_replicated(
             check_unused(engine, name)
             if replicated.is_in_use(name):
                 raise Conflict(f"a container starts with volume {name}: stop it first")
-            swap = partial(replicated_files.swap, mount, copy, Seed.of_labels(labels))
+            swap = partial(
+                replicated_files.swap, mount, copy, Seed.of_labels(labels), users_in(labels)
+            )
             await engine.volumes.on_files(name, swap)
     engine.events.publish("volume", "create", name, {"driver": "local"})
 

@@ -38,6 +38,7 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     Attributes:
         has_mount: whether a file system was ever seen mounted there; None if never checked.
         refused_unmounts: the number of refused Unmounts since the last Mount.
+        allows_dockerenv: false in the records from before 0.6, when containers had none.
     """
 
     driver: str
@@ -45,6 +46,7 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     references: Mapping[str, Reference] = {}
     has_mount: bool | None = None
     refused_unmounts: int = 0
+    allows_dockerenv: bool = False
 
     @property
     @override

@@ -308,6 +308,7 @@ class PluginVolumes:
         created = parse_rfc3339(remote.created_at)
         is_known = created is not None and 1970 <= created.year < 9999
         return PluginVolume(
+            allows_dockerenv=True,
             name=remote.name,
             driver=plugin,
             scope=self.survey.scopes.get(plugin, "local"),

@@ -6,6 +6,8 @@ the owner and mode of the directory itself. gzip's checksum detects a truncated 
 
 import asyncio
 import os
+import re
+import zlib
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
@@ -14,34 +16,61 @@ from pathlib import Path
 from agent.disk import renames
 from shoal.common.aio.child_processes import child_process
 from shoal.common.linux.libc import sync_file_system
+from shoal.model.dockerenv import USERS_KEY, Users, format_users, parse_users
 from shoal.model.errors import FailedPrecondition
 
 _TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")
 _KEPT = ("--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*")
 _FILES_CHANGED = 1
+_USERS = f"{USERS_KEY}:"
+_COMMENT = re.compile(rb"\d+ comment=" + re.escape(_USERS.encode()) + rb"(.*)\n")
+_HEAD_BYTES = 1 << 16
+_GZIP = 16 + zlib.MAX_WBITS
+_BLOCK, _TYPE_AT = 512, 156  # a tar header's size, and the offset of its type
 
 
-async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> None:
-    """Write the archive of a directory, whose files may change meanwhile."""
-    words = ("--create", "--format=pax", "--sparse", ".")
+async def pack(
+    directory: Path, write: Callable[[bytes], Awaitable[None]], users: Users | None = None
+) -> None:
+    """Write the archive of a directory, whose files may change meanwhile.
+
+    The volume's `users` become a comment in a global header, which every tar ignores.
+    """
+    comment = () if users is None else (f"--pax-option=comment={_USERS}{format_users(users)}",)
+    words = ("--create", "--format=pax", "--sparse", *comment, ".")
     async with _tar(directory, words, (0, _FILES_CHANGED)) as tar:
         assert tar.stdout is not None  # noqa: S101 - it was asked for
         while chunk := await tar.stdout.read(1 << 18):
             await write(chunk)
 
 
-async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
-    """Extract an archive and sync; the directory must be empty, or files could escape."""
+async def unpack(archive: AsyncIterable[bytes], directory: Path) -> Users | None:
+    """Extract an archive and sync; the directory must be empty, or files could escape.
+
+    Returns the users that `pack` was given.
+    """
+    head = bytearray()
     async with _tar(directory, ("--extract", "--same-permissions"), (0,)) as tar:
         assert tar.stdin is not None  # noqa: S101 - it was asked for
         # If tar fails, drain the input: the sender reads the error only after sending
         # everything.
         async for chunk in archive:
+            head += chunk[: _HEAD_BYTES - len(head)]
             if not tar.stdin.is_closing():
                 tar.stdin.write(chunk)
                 with suppress(ConnectionError):
                     await tar.stdin.drain()
     await asyncio.to_thread(sync_file_system, directory)
+    return _users_in(bytes(head))
+
+
+def _users_in(head: bytes) -> Users | None:
+    try:
+        plain = zlib.decompressobj(_GZIP).decompress(head, _HEAD_BYTES)
+    except zlib.error:  # tar has accepted what came before the damage
+        return None
+    found = _COMMENT.match(plain, _BLOCK) if plain[_TYPE_AT : _TYPE_AT + 1] == b"g" else None
+    return parse_users(found[1].decode(errors="replace")) if found else None
 
 
 @asynccontextmanager

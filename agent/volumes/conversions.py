@@ -17,6 +17,7 @@ from agent.volumes.records import ReplicatedVolume, Volume, check_volume, write_
 from agent.volumes.seeding.record_file import RecordFile
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
+from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
@@ -33,7 +34,7 @@ def hold(volumes: Volumes, name: str, labels: Mapping[str, str], now: datetime) 
         files = place / FILES_DIRECTORY
         if (present and present.options) or (files.is_dir() and not is_empty(files)):
             raise name_taken(name)
-        placeholders.write(scratch / name, now, labels)
+        placeholders.write(scratch / name, now, with_users(labels, None))
         if place.is_dir():
             renames.exchange(scratch / name, place)
         else:

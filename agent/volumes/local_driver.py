@@ -20,7 +20,7 @@ import structlog
 from msgspec.structs import replace
 
 from agent.disk.tree_removal import mounts_in, remove_tree_if_possible
-from agent.volumes import placeholders, sources
+from agent.volumes import placeholders, sources, users_file
 from agent.volumes.child_calls import ChildCalls
 from agent.volumes.damaged_records import UnreadVolume, VolumeFiles
 from agent.volumes.records import (
@@ -41,6 +41,7 @@ from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
+from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
@@ -359,10 +360,11 @@ class Volumes:
             name=name,
             created_at=self._clock.now(),
             mountpoint=str(self.directory / name / FILES_DIRECTORY),
-            labels=dict(labels),
+            labels=with_users(labels, None),
             options=dict(options),
         )
         Path(volume.mountpoint).mkdir(parents=True, mode=0o755, exist_ok=True)
+        users_file.create(Path(volume.mountpoint))
         write_record(self.directory / name, volume)
         sync_directory(self.directory)
         return volume

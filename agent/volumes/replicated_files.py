@@ -3,12 +3,13 @@
 from pathlib import Path
 
 from agent.disk.tree_removal import remove_tree
-from agent.volumes import archives
+from agent.volumes import archives, users_file
 from agent.volumes.local_driver import STAGING
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.record_file import RecordFile
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.programs import run_program
+from shoal.model.dockerenv import Users
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
@@ -26,13 +27,14 @@ def stage(mount: Path, name: str, source: Path) -> None:
     sync_file_system(mount)
 
 
-def swap(mount: Path, name: str, origin: Seed) -> None:
+def swap(mount: Path, name: str, origin: Seed, users: Users | None) -> None:
     """Exchange the volume's files with staged ones, which came from the seed `origin`."""
     files, staged = mount / FILES_DIRECTORY, mount / STAGING / name
     if not staged.is_dir():
         raise NotFound("the restored files are no longer in the volume: restore again")
     RecordFile(files).delete()
     archives.exchange(staged, files)
+    users_file.take_over(files, users)
     if origin.tracked:
         RecordFile(files).save_origin(origin)
     sync_file_system(mount)

@@ -10,12 +10,14 @@ from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.specs.service_risks import service_risks
+from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.autoscaled_services import shown_replicas
 from manager.control.list_filters import SERVICE_FILTERS, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
 from manager.control.spec_defaults import as_swarm_reads
+from manager.lifecycle.dockerenv import default_of
 from manager.replication.notices import replication_notices
 from manager.serving import TaskCounts, count_tasks
 from shoal.common.engine_http.call import Call
@@ -82,8 +84,11 @@ class ServiceHandlers:
         spec = as_swarm_reads(await call.body(ServiceSpec))
         auth = call.request.headers.get(_AUTH, "")
         ignored = await self._ignored_volume_options(spec)
-        notices = list(replication_notices(self._backend.operations.memory, None, spec))
-        service_id = await self._versions.create(spec, auth)
+        view = self._backend.operations.memory
+        survey = await dockerenv_survey.survey_users(view, [spec], self._backend.ask_agent)
+        choice = dockerenv_survey.choose_default(view, spec, survey)
+        notices = [*replication_notices(view, None, spec), *choice.warnings]
+        service_id = await self._versions.create(spec, auth, choice.default)
         return call.json(
             {"ID": service_id, "Warnings": [*_warnings(spec), *ignored, *notices] or None}, 201
         )
@@ -102,7 +107,13 @@ class ServiceHandlers:
         before, after = await self._versions.update(call.parts["id"], request)
         view = self._backend.operations.memory
         risks = [risk.message for risk in service_risks(view, before, after)]
-        notices = replication_notices(view, before.spec, after)
+        notices = list(replication_notices(view, before.spec, after))
+        if dockerenv_survey.adds_volumes(before.spec, after):
+            survey = await dockerenv_survey.survey_users(view, [after], self._backend.ask_agent)
+            default = default_of(view, before)
+            notices += dockerenv_survey.added_volume_warnings(
+                before.spec, after, default, survey
+            )
         return call.json({"Warnings": [*_warnings(spec), *ignored, *notices, *risks] or None})
 
     async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:

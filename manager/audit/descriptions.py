@@ -56,6 +56,7 @@ from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.data_work import DataWork, VersionBackups
 from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
@@ -115,7 +116,7 @@ class Description(NamedTuple):
 _NOT_LOGGED = (
     *(AppPlacement, PortAddresses, DataWork, VersionBackups),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale, ServiceUptime),
-    *(AppImageChecks, AppFurtherTags),
+    *(AppImageChecks, AppFurtherTags, AppDockerenv, ServiceDockerenv),
     *(AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),

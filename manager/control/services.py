@@ -24,7 +24,7 @@ from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.sidecars import owner_cycle
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete
+from manager.store.keyed_changes import delete, insert
 from manager.store.memory import Memory
 from manager.store.tables import Tables
 from manager.view import View
@@ -40,6 +40,7 @@ from shoal.model.defaults import (
     job_schedule,
     mode_of,
 )
+from shoal.model.dockerenv import Default, ServiceDockerenv
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Endpoint, JobStatus, Service, UpdateStatus
 from shoal.model.spec.service import PortConfig, ServiceSpec
@@ -101,7 +102,11 @@ class Services:
         self._rng = rng
 
     async def create(
-        self, spec: ServiceSpec, registry_auth: str = "", storing: Storing | None = None
+        self,
+        spec: ServiceSpec,
+        registry_auth: str = "",
+        storing: Storing | None = None,
+        dockerenv: Default = Default.WITHOUT,
     ) -> ServiceID:
         """Create a service; without a name it gets a random one."""
         auth = read_header(registry_auth)
@@ -116,6 +121,12 @@ class Services:
             service = new_service(self._memory, named, service_id, self._clock.now())
             service = msgspec.structs.replace(service, registry_auth=sealed)
             changes = (storing or self._storing)(self._memory, None, service)
+            if dockerenv:
+                key, now = ServiceDockerenv.id_for(service_id), service.created_at
+                changes = (
+                    *changes,
+                    insert(ServiceDockerenv(id=key, created_at=now, default=dockerenv)),
+                )
             return Group(tuple(changes), f"service {named.name} created"), service_id
 
         return await self._writer.write(decide, len(encode(spec)))

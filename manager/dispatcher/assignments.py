@@ -20,6 +20,7 @@ from manager.dispatcher.secrets_and_configs import (
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
+from manager.lifecycle.dockerenv import default_of
 from manager.lifecycle.unattended_tasks import is_backend
 from manager.lifecycle.unhealthy_tasks import keeps_published_ports
 from manager.serving import is_last_to_stop
@@ -330,6 +331,7 @@ def _assigned(
         namespace_owners=owners.by_service if owners is not None else {},
         restart_condition=restart_rule(spec).condition.value,
         attached=task.attached.container_id if task.attached is not None else "",
+        dockerenv=default_of(view, view.service(task.service_id)).value,
     )
     return with_host_binds(view, task, assigned), resolved
 

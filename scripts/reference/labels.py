@@ -19,7 +19,7 @@ _NAME = re.compile(r"(io\.)?shoal\.[\w.-]*\w")
 _DOCSTRING = re.compile(r"(.+?) label( that Shoal sets)? \(`(.+?)`\): (.+)")
 _UNLISTED = {
     # Bookkeeping that users neither set nor need to understand
-    *("io.shoal.built-by", "io.shoal.cluster.name"),
+    *("io.shoal.built-by", "io.shoal.dockerenv-users", "io.shoal.cluster.name"),
     *("shoal.ingress.traefik", "shoal.ingress.capable"),
     # Not labels
     *("shoal.service", "shoal.change-id", "shoal.build-group"),

@@ -54,6 +54,7 @@ class Capability(Enum):
     REBOOT_CHECK = "0.5", "a reboot that waits for apt"
     REDIRECTS = "0.5", "x-shoal-redirect-from"
     APP_LIFECYCLE = "0.6", "Docker's lifecycle for the containers of an app"
+    DOCKERENV = "0.6", "the label shoal.dockerenv"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

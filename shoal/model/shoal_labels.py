@@ -11,6 +11,7 @@ from datetime import timedelta
 
 from shoal.model import run_options
 from shoal.model.container import HostConfig
+from shoal.model.dockerenv import DOCKERENV_LABEL
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_duration
 from shoal.model.ingress.domain_label import (
@@ -324,5 +325,10 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
             return check(name, value)
     if name in (COPIES, INITIAL_SIZE):
         return f"this {MISPLACED}"
+    if name == DOCKERENV_LABEL:
+        return (
+            "this is a label of a container: put it under labels in a Compose file, not"
+            " deploy.labels, or use --container-label"
+        )
     names = (f"{label}FLAG" if label.endswith(".") else label for label in known)
     return f"unknown label: {', '.join(names)}"

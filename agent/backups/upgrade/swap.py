@@ -12,13 +12,14 @@ from pathlib import Path
 from agent.backups.upgrade.files import control_file, has_files
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import check_unused, plain_volume, replacement
-from agent.volumes import archives
+from agent.volumes import archives, users_file
 from agent.volumes.image_content import is_empty
 from agent.volumes.records import check_volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
 from shoal.model.apps.data_upgrades import DataSwitch, MajorFiles
 from shoal.model.assignment import OutdatedVolume
+from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.stack_labels import APP_LABEL
 
@@ -66,7 +67,8 @@ class Swap:
                 elif not has_files(copy, switch.wanted):
                     archives.exchange(self._directory(switch.source), copy)
 
-            labels = engine.volumes.get(switch.volume).labels
+            users = await asyncio.to_thread(users_file.read, self.files)
+            labels = with_users(engine.volumes.get(switch.volume).labels, users)
             async with replacement(engine, switch.volume, copy, labels, fill_copy) as replace:
                 await replace()
         await asyncio.to_thread(sync_file_system, self.files)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.build.builder.run_mounts import CommandMounts
 from agent.engine.container import Container
+from agent.engine.container_create import Extras
 from agent.engine.engine import Engine
 from agent.engine.files.copy import LayerTimes
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
@@ -149,8 +150,10 @@ class BuildContainers:
         if name:
             await asyncio.to_thread(self._record, name)
         # BuildKit keeps what a command writes below a VOLUME; the classic builder drops it.
+        # Only the classic builder gives a command `/.dockerenv`.
+        is_classic = not self._is_buildkit
         container_id, warnings = await self._engine.create(
-            request, name, image_volumes=not self._is_buildkit
+            request, name, extras=Extras(image_volumes=is_classic, dockerenv=is_classic)
         )
         self._container_ids.append(container_id)
         if not name:

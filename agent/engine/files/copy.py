@@ -22,7 +22,7 @@ from agent.engine.container import Container
 from agent.engine.files import chroot, diff
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.images.store import ImageStore
-from agent.runtime.oci import rootfs
+from agent.runtime.oci import init_layer, rootfs
 from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
@@ -176,6 +176,8 @@ class ContainerFiles:
         """Return kind (0 modified, 1 added, 2 deleted) and path of each change to the image."""
         layers = await self._images.layers(container.record.image_id)
         upper = container.directory / ROOT / rootfs.UPPER
+        if container.record.has_dockerenv:
+            layers = (init_layer.path_in(container.directory / ROOT), *layers)
         destinations = [mount.destination for mount in container.record.mounts]
         destinations += [mount.destination for mount in container.record.tmpfs]
         return await asyncio.to_thread(diff.find_changes, upper, layers, destinations)

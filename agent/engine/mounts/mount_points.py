@@ -44,7 +44,7 @@ class MountPoints:
         self.plugins = plugins
         self._registry = registry
         self._volumes = volumes
-        self._images = images
+        self.images = images
         self._root = root
 
     async def make(
@@ -188,7 +188,7 @@ class MountPoints:
 
     def _image_mount(self, requested: RequestedMount) -> MountPoint:
         try:
-            image = self._images.find(requested.source)
+            image = self.images.find(requested.source)
         # clients would read a 404 as the container's own image missing
         except NotFound as error:
             raise InvalidArgument(str(error), field="HostConfig.Mounts") from error

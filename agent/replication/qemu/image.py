@@ -21,6 +21,7 @@ import structlog
 from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, NoSpace
 from agent.replication.free_space import free_space
 from agent.replication.qemu import file_system, tree_comparison
+from agent.volumes import users_file
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.error_text import printable
 from shoal.common.linux import libc
@@ -223,6 +224,7 @@ def _count_files(source: Path) -> int:
 def _make_files_directory(root: Path) -> None:
     (root / FILES_DIRECTORY).mkdir()
     (root / FILES_DIRECTORY).chmod(0o755)
+    users_file.create(root / FILES_DIRECTORY)
 
 
 async def _copy(source: Path, target: Path) -> None:

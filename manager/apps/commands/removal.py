@@ -25,14 +25,17 @@ from manager.data_locks import check_no_swap
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.stop_times import stop_time
+from manager.store.keyed_changes import delete
 from manager.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval
+from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
+from shoal.model.dockerenv import AppDockerenv
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
@@ -187,6 +190,8 @@ class AppRemover:
         else:
             kinds += kinds_of(Owner.APP, Lifetime.DATA)
         changes += tuple(map(Delete, records_of(view, kinds, app)))
+        if view.keyed(AppPlacement, app) is None:  # otherwise it lasts as long as the pins
+            changes += tuple(delete(view, AppDockerenv, app))
         return Group(changes, f"app {app} removed"), None
 
     def _service_deletion(self) -> tuple[Group, list[ServiceID]]:

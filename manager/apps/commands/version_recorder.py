@@ -33,6 +33,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, app_of
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Create
+from shoal.model.dockerenv import Default
 from shoal.model.errors import ClusterError
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
@@ -77,10 +78,14 @@ class VersionRecorder:
             elif batch is not None:  # `--prune` has removed services first
                 batch.is_of_stack, batch.ends_at = True, monotonic() + STACK_PAUSE_SECONDS
 
-    async def create(self, spec: ServiceSpec, registry_auth: str = "") -> ServiceID:
+    async def create(
+        self, spec: ServiceSpec, registry_auth: str = "", dockerenv: Default = Default.WITHOUT
+    ) -> ServiceID:
         async with self._turn(app_of(spec.labels)):
             storing = await self._begin(spec)
-            return await self._operations.services.create(spec, registry_auth, storing)
+            return await self._operations.services.create(
+                spec, registry_auth, storing, dockerenv
+            )
 
     async def update(
         self, name_or_id: str, request: ServiceUpdate

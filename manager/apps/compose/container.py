@@ -16,6 +16,7 @@ from shoal.model.apps.member_label import CLUSTER_LABEL
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.settings import PREFIX as RELEASE_PREFIX
 from shoal.model.container import HealthConfig
+from shoal.model.dockerenv import DOCKERENV_LABEL
 from shoal.model.errors import InvalidArgument
 from shoal.model.linux import capability
 from shoal.model.spec.task import ContainerSpec, DNSConfig, Privileges, Ulimit
@@ -65,6 +66,8 @@ def container_spec(
 
 def _labels(document: Document, given: Element) -> dict[str, str]:
     for name, label in given.entries().items():
+        if name == DOCKERENV_LABEL:
+            continue
         if name.startswith((shoal_labels.PREFIX, SCALE_LABEL, RELEASE_PREFIX, CLUSTER_LABEL)):
             label.notice("has no effect on a container: move it to deploy.labels")
     return document.labels(given)

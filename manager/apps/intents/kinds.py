@@ -15,6 +15,7 @@ from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.changes import Change
 from shoal.model.data_work import BackupRule
+from shoal.model.dockerenv import Default
 from shoal.model.spec.service import ServiceSpec
 
 StoreChange = Callable[[View], Sequence[Change]]
@@ -104,11 +105,13 @@ class Restore(Deploy, frozen=True, kw_only=True):
         change: stores the app's settings and domains.
         own_payloads: as in `Target`.
         stopped: the services that are created without tasks.
+        dockerenv: the services' defaults for `/.dockerenv`.
     """
 
     change: StoreChange
     own_payloads: Mapping[str, Payloads] = field(default_factory=dict)
     stopped: tuple[str, ...] = ()
+    dockerenv: Mapping[str, Default] = field(default_factory=dict)
 
 
 class Edit(_Request, frozen=True, kw_only=True):

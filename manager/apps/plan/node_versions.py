@@ -7,6 +7,7 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
+from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
 from manager.capabilities import capabilities_of_version
 from manager.lifecycle.restarting_nodes import counts_as_ready
@@ -14,6 +15,7 @@ from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.capabilities import Capability, reported_capabilities
+from shoal.model.dockerenv import requested
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ErrorCode, FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import REDIRECT_LABEL, TLS_PORT_LABEL
@@ -51,6 +53,7 @@ FEATURES = (
     Feature(Capability.IMAGE_UPDATES, lambda spec: UPDATE_SCHEDULE in spec.labels),
     Feature(Capability.REDIRECTS, lambda spec: REDIRECT_LABEL in spec.labels),
     Feature(Capability.TLS_PORTS, lambda spec: TLS_PORT_LABEL in spec.labels),
+    Feature(Capability.DOCKERENV, lambda spec: bool(requested(container_of(spec).labels))),
 )
 
 

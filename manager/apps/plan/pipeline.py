@@ -38,6 +38,7 @@ from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.survey import survey_databases
 from manager.apps.plan.databases.upgrades import with_upgrades
+from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
@@ -146,6 +147,7 @@ class Pipeline:
         history = rendered.state.history
         plan = await with_data_work(view, history, target, plan, operations.checks, ask)
         plan = await with_container_data(view, plan, ask)
+        plan = await with_dockerenv(view, target, plan, ask, now)
         plan = await asyncio.to_thread(with_first_starts, view, target, plan)
         risks = identified(operations.sealer, target.app.name, plan.risks)
         return Planned(before, target, replace(plan, risks=risks))

@@ -22,6 +22,7 @@ from manager.backup.volumes.coverage import volumes_of_app
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import visible_networks
 from manager.control.secrets_and_configs import secret_bytes
+from manager.lifecycle.dockerenv import default_of
 from manager.lifecycle.one_shots import is_on_probation
 from manager.store.encryption import Sealer
 from manager.view import View
@@ -33,6 +34,7 @@ from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
+from shoal.model.dockerenv import Default
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Config, Secret
 from shoal.model.replication.records import ReplicatedVolume
@@ -54,6 +56,7 @@ class DefinedService(Struct, frozen=True, kw_only=True):
         private_names, is_deployers_sidecar: as in `ServiceArrival`.
         is_on_probation: it may still become a job. It is left out if false, as in the
             definitions from before 0.6, whose services never do.
+        dockerenv: its default for `/.dockerenv`; likewise left out if it gets none.
     """
 
     spec: ServiceSpec
@@ -66,6 +69,7 @@ class DefinedService(Struct, frozen=True, kw_only=True):
     private_names: tuple[str, ...] = ()
     is_deployers_sidecar: bool = False
     is_on_probation: bool | UnsetType = UNSET
+    dockerenv: Default | UnsetType = UNSET
 
 
 class DefinedVolume(Struct, frozen=True, kw_only=True):
@@ -208,6 +212,7 @@ def _with_records(view: View, sealer: Sealer, service: DefinedService) -> Define
         is_deployers_sidecar=view.keyed(DeployerSidecar, running.id) is not None,
         is_on_probation=(may_run_once(service.spec) and is_on_probation(view, running))
         or UNSET,
+        dockerenv=default_of(view, running) or UNSET,
     )
 
 

@@ -182,6 +182,7 @@ def restore_intent(
         change=partial(_storing, definition, arrival, sealer),
         own_payloads={n: Payloads(one.secrets, one.configs) for n, one in defined.items()},
         stopped=stopped,
+        dockerenv={name: one.dockerenv for name, one in defined.items() if one.dockerenv},
     )
 
 

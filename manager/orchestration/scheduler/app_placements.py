@@ -15,6 +15,7 @@ from manager.volume_writers import has_started
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
+from shoal.model.dockerenv import AppDockerenv
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import IdSource
 from shoal.model.states import Availability, NodeState
@@ -53,11 +54,18 @@ def _removal(view: View, record: AppPlacement, now: datetime) -> tuple[Change, .
         if (pinned := tuple(rule for rule in rules if rule.use is PathUse.PINNED))
     }
     if not pins:
-        return (Delete(record),)
+        return _forgetting(view, record)
     removed = [other for other in view.all_keyed(AppPlacement) if other.is_removed]
     removed.sort(key=lambda other: other.planned_at, reverse=True)
     kept = replace(record, paths=pins, groups=(), is_removed=True, updated_at=now)
-    return (Update(kept), *map(Delete, removed[KEPT_REMOVED_APPS - 1 :]))
+    oldest = removed[KEPT_REMOVED_APPS - 1 :]
+    return (Update(kept), *(change for old in oldest for change in _forgetting(view, old)))
+
+
+def _forgetting(view: View, record: AppPlacement) -> tuple[Change, ...]:
+    is_redeployed = bool(view.services_of_app(record.app))  # as by `docker stack deploy`
+    defaults = None if is_redeployed else view.keyed(AppDockerenv, record.app)
+    return tuple(map(Delete, filter(None, (record, defaults))))
 
 
 def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:

@@ -21,6 +21,7 @@ from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
 from shoal.model.api.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
+from shoal.model.dockerenv import ANYONE, with_users
 from shoal.model.errors import ClusterError, NotFound
 
 _HELPER = "shoal-import"
@@ -67,7 +68,8 @@ async def target_obstacles(
 async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> None:
     """Copy a volume to Shoal atomically."""
     query = MultiDict(target.query | {"force": "1"})
-    query.extend([("label", f"{key}={value}") for key, value in volume.labels.items()])
+    labels = with_users(volume.labels, {ANYONE: True})  # Docker's containers have /.dockerenv
+    query.extend([("label", f"{key}={value}") for key, value in labels.items()])
     async with _read(docker, volume.name) as archive:
         await target.client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
 

@@ -68,7 +68,7 @@ KINDS = (
     Kind(r"networks/(configurations/)?\w+\.json", Outcome.KEPT),
     Kind(r"shares\.json", Outcome.KEPT),
     Kind(r"volumes/[^./][^/]*/(volume|outdated)\.json", Outcome.KEPT),
-    Kind(r"volumes/[^/]+/seed-record", Outcome.HARMLESS),
+    Kind(r"volumes/[^/]+/(seed-record|dockerenv-users)", Outcome.HARMLESS),
     Kind(r"volumes/[^/]+/(seed-origin|filling)", Outcome.HARMLESS, is_rare=True),
     Kind(r"volumes/[^/]+/(_data|seed-originals)/.*", Outcome.DATA),
     Kind(r"volumes/\.(originals|staging|removed-\w+)/.*", Outcome.DATA, is_rare=True),

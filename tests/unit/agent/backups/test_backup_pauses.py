@@ -47,7 +47,8 @@ async def test_stop_during_the_pause_spoils_the_copy(tmp_path, monkeypatch, has_
 @pytest.mark.parametrize("is_retry", [False, True])
 async def test_files_of_a_starting_task_are_saved_only_by_the_retry(monkeypatch, is_retry):
     monkeypatch.setattr(backup, "plain_volume", lambda *_: Mock(mountpoint="/v"))
-    engine = Mock(seeder=AsyncMock())
+    engine = Mock()
+    monkeypatch.setattr(backup, "travelling_labels", AsyncMock(return_value={}))
     engine.find.return_value = Mock(
         health=Mock(status="starting"), record=Mock(stopped_by_hand=False)
     )

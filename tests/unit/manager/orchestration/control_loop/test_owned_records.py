@@ -29,6 +29,7 @@ CUSTOM = {
     "UnhealthyMember": "goes when its task is no longer wanted, before the task is deleted",
     "OutdatedCopy": "the data stays on the host, which may join again",
     "DiscardedCopy": "is an order to a node, which goes when it is done",
+    "AppDockerenv": "it lasts as long as the pins of host paths, whose data it describes",
     "AppPlacement": "pins the next app of this name to its bind mounts",
     "ExternalVolumes": "is written by the removal, for a later one with `--volumes`",
     "AppImages": "deployers build or upload images before the app exists",

@@ -1,0 +1,101 @@
+"""Decides whether a new container gets `/.dockerenv`, and records that in its volumes."""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from agent.engine.records import MountPoint
+from agent.engine.replicated_volumes import ReplicatedVolumes
+from agent.plugins.volume_records import VolumeRecords
+from agent.volumes import users_file
+from agent.volumes.child_calls import answering
+from agent.volumes.local_driver import Volumes
+from shoal.model import dockerenv
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
+from shoal.model.dockerenv import Default, Users, Verdict
+from shoal.model.errors import Unavailable
+from shoal.model.task_labels import SERVICE_NAME_LABEL
+
+T = TypeVar("T")
+
+_COMPOSE_LABELS = ("com.docker.compose.project", "com.docker.compose.service")
+
+
+class DockerenvChoice:
+    """Applies the rule of `shoal.model.dockerenv` to this host's volumes."""
+
+    def __init__(
+        self, volumes: Volumes, plugin_volumes: VolumeRecords, replicated: ReplicatedVolumes
+    ) -> None:
+        self._volumes = volumes
+        self._plugin_volumes = plugin_volumes
+        self._replicated = replicated
+
+    async def choose(
+        self,
+        labels: Mapping[str, str],
+        default: Default | bool,
+        mounts: Iterable[MountPoint],
+        *,
+        is_task: bool,
+    ) -> tuple[bool, list[str]]:
+        """Return whether a container gets the file, and warnings. Its volumes must exist.
+
+        Raises:
+            Unavailable: a task's replicated volume is not mounted.
+        """
+        if isinstance(default, bool):
+            return default, []
+        names = dict.fromkeys(mount.name for mount in mounts if mount.type == "volume")
+        volumes = await self.users(names, skips_closed=not is_task)
+        user, asked = _user(labels, is_task=is_task), dockerenv.requested(labels)
+        verdict = dockerenv.decide(user, default, dict.fromkeys(names) | volumes)
+        if asked is not None:
+            verdict = Verdict(has_file=asked)
+        for name, users in volumes.items():
+            if users is None or dockerenv.is_old(users) or name not in self._volumes:
+                continue
+            if user not in users and len(users) < dockerenv.MAX_USERS:
+                files = Path(self._volumes.get(name).mountpoint)
+                add = partial(users_file.add, files, {user: verdict.has_file})
+                await self._on_files(name, add)
+        if not verdict.old_volume:
+            return verdict.has_file, []
+        reason = dockerenv.old_volume_reason(verdict.old_volume)
+        if verdict.old_volume not in volumes:
+            reason = f"volume {verdict.old_volume} is not mounted, and may be from before 0.6"
+        return False, [dockerenv.withheld_warning("The container", reason)]
+
+    async def users(
+        self, names: Iterable[str], *, skips_closed: bool = True
+    ) -> dict[str, Users | None]:
+        """Return the users of those volumes that this host has."""
+        found: dict[str, Users | None] = {}
+        for name in names:
+            if (of_plugin := self._plugin_volumes.get(name)) is not None:
+                found[name] = {} if of_plugin.allows_dockerenv else None
+            elif name in self._volumes:
+                read = partial(users_file.read, Path(self._volumes.get(name).mountpoint))
+                try:
+                    found[name] = await self._on_files(name, read)
+                except Unavailable:
+                    if not skips_closed:
+                        raise
+        return found
+
+    async def _on_files(self, name: str, work: Callable[[], T]) -> T:
+        if not self._volumes.is_replicated(name):
+            return await self._volumes.on_files(name, work)
+        async with self._replicated.using(name), answering(name):
+            return await self._volumes.on_files(name, work)
+
+
+def _user(labels: Mapping[str, str], *, is_task: bool) -> str:
+    """Return the name of a container's service; a one-off task counts as its origin."""
+    if is_task:
+        return dockerenv.user_name(
+            labels.get(RUN_OF_LABEL) or labels.get(SERVICE_NAME_LABEL, "")
+        )
+    parts = [labels.get(label, "") for label in _COMPOSE_LABELS]
+    return dockerenv.user_name("_".join(parts)) if all(parts) else dockerenv.ANYONE
