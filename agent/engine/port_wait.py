@@ -15,6 +15,7 @@ from agent.engine.container import Container
 from agent.network.listening_sockets import Listener, tcp_listeners
 from shoal.common.clock import monotonic
 from shoal.model.assignment import RoutedPorts
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.ingress.port_readiness import IMAGE_PORT, closed_port_message, default_port
 from shoal.model.stored_causes import Why
 
@@ -130,7 +131,9 @@ def _resolved(port: int, container: Container) -> int:
     if port != IMAGE_PORT:
         return port
     exposed = (key.removesuffix("/tcp") for key in container.record.config.exposed_ports)
-    return default_port([int(number) for number in exposed if number.isdecimal()])
+    return default_port(
+        [number for number in map(parse_integer, exposed) if number is not None]
+    )
 
 
 async def _accepts(address: str, port: int) -> bool:

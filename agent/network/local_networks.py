@@ -10,6 +10,8 @@ from typing import Literal
 
 import msgspec
 
+from shoal.model.formats.numbers import parse_integer_in_range
+
 Driver = Literal["bridge", "macvlan", "ipvlan"]
 LAST_VLAN = 4094
 ON_LINK = ("0.0.0.0", "::")  # noqa: S104 - nothing is bound to them
@@ -102,6 +104,6 @@ class Vlan(msgspec.Struct, frozen=True, kw_only=True):
 def parse_vlan(parent: str) -> Vlan | None:
     """Parse a parent name such as `eth0.50` as a VLAN; None for other names."""
     lower, _, number = parent.partition(".")
-    if lower and number.isascii() and number.isdecimal() and 0 < int(number) <= LAST_VLAN:
+    if lower and parse_integer_in_range(number, 1, LAST_VLAN):
         return Vlan(name=parent, lower=lower, number=int(number))
     return None

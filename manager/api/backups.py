@@ -66,7 +66,7 @@ class BackupHandlers:
     @handles(shoal_routes.BACKUP_SCHEDULE)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
         request, changes = await call.body(ScheduleRequest), await self._changes(call)
-        schedule.check_request(request, self._now())
+        schedule.check_request(self._memory, request, self._now())
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
             or changes.risk_of(request)

@@ -16,6 +16,7 @@ from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.view import View
 from shoal.model.assignment import AssignedTask
 from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import (
     NetworkAttachment,
     Node,
@@ -138,7 +139,7 @@ def _generic_resources(found: AssignedTask, node: Node) -> Iterator[GenericResou
         for value in values.split(","):
             if isinstance(spec, NamedResource):
                 yield GenericResource(named_resource_spec=replace(spec, value=value))
-            elif isinstance(spec, DiscreteResource) and value.isdecimal():
+            elif isinstance(spec, DiscreteResource) and parse_integer(value) is not None:
                 yield GenericResource(discrete_resource_spec=replace(spec, value=int(value)))
 
 

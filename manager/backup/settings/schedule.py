@@ -35,7 +35,7 @@ _MAX_REQUEST_BYTES = 512 << 10
 
 def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: datetime) -> Group:
     """Store a schedule. The first backup is due now, to reveal a bad destination."""
-    check_request(request, now)
+    check_request(view, request, now)
     identity = BackupSchedule.id_for(SCHEDULED)
     sealed = sealer.seal(msgspec.json.encode(request.credentials), identity)
     schedule = BackupSchedule(
@@ -126,11 +126,13 @@ def check_passphrase(credentials: Credentials) -> None:
         raise InvalidArgument("a backup needs a passphrase", field="Passphrase")
 
 
-def check_request(request: ScheduleRequest, now: datetime) -> None:
+def check_request(view: View, request: ScheduleRequest, now: datetime) -> None:
     spec = request.spec
     if len(msgspec.json.encode(request)) > _MAX_REQUEST_BYTES:
         raise InvalidArgument(f"a schedule has {_MAX_REQUEST_BYTES} bytes at most")
-    if why := why_no_schedule(spec.cron, now):
+    stored = view.keyed(BackupSchedule, SCHEDULED)
+    is_new = stored is None or stored.spec.cron != spec.cron
+    if is_new and (why := why_no_schedule(spec.cron, now)):
         raise InvalidArgument(why, field="Spec.Cron")
     if not 1 <= spec.keep <= MAX_KEPT:
         raise InvalidArgument(

@@ -48,7 +48,7 @@ class ScheduleChanges:
     def request_for(self, change: ScheduleChange) -> ScheduleRequest:
         """Return the whole schedule after a change; raise if it is not valid."""
         request = schedule.merged(self._view, self._storages.scheduled(), change)
-        schedule.check_request(request, self._now())
+        schedule.check_request(self._view, request, self._now())
         return request
 
     def risk_of(self, request: ScheduleRequest) -> str:

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.model.formats.addresses import family_of
+from shoal.model.formats.numbers import parse_integer
 
 OWNERS = "_shoal"
 _ADDRESS_KINDS = ("A", "AAAA")
@@ -94,8 +95,7 @@ def _parse_entry(text: str) -> _Entry | None:
     role = next((role for role in ("name", "challenge", "stand-in") if role in fields), None)
     if role is None or "cluster" not in fields:
         return None
-    number = fields.get("incarnation", "")
-    incarnation = int(number) if number.isdecimal() else 0
+    incarnation = parse_integer(fields.get("incarnation", "")) or 0
     return _Entry(role, fields[role], fields["cluster"], incarnation, fields.get("value", ""))
 
 

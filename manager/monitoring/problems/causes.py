@@ -14,6 +14,7 @@ from manager.orchestration.orchestrator.readiness import trouble_of
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Task
 from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
@@ -81,7 +82,7 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
         reason = sentences(f"A task could not write: {trouble_of(task)}")
         return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)
     port = stored.find(Why.PORT_IN_USE, Why.PORT_ALLOCATED)
-    if port and (number := port.subject.rpartition(":")[2]).isdecimal():  # it may be masked
+    if port and parse_integer(number := port.subject.rpartition(":")[2]):  # it may be masked
         said = port if port.kind is Why.PORT_ALLOCATED else error
         reason = sentences(f"A task cannot get its port: {said}")
         return Cause(ProblemKind.PORT_TAKEN, f"port {number} is taken", reason, number)

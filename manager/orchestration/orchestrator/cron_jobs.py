@@ -10,7 +10,7 @@ Until a cluster from a backup has taken over, no run starts, and none is caught 
 
 import re
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, tzinfo
 
 from msgspec.structs import replace
 
@@ -28,6 +28,10 @@ from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.spec_errors import invalid
 
+_LONGEST_SCHEDULE = 4096
+"""Several times the length of a schedule that lists every value of every field."""
+_LONGEST_ZONE = 64
+_QUOTED = 100
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
 _NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -49,30 +53,36 @@ def next_run(schedule: str, after: datetime) -> datetime | None:
     Raises:
         ValueError: the schedule cannot be parsed.
     """
-    from zoneinfo import ZoneInfo  # imported late: with cronsim it takes 300 kB of memory
+    return next(due_times(schedule, after), None)
 
-    from cronsim import CronSim, CronSimError
+
+def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
+    """Parse a schedule as `next_run` does, and return all times at which it is due."""
+    from cronsim import CronSim, CronSimError  # imported late: with zoneinfo it takes 300 kB
 
     with_zone = _ZONE.fullmatch(schedule.strip())
     zone, text = (
         (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
     )
+    # Before 0.6, a schedule had no limit. Only repetition makes a stored one very long.
+    fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
     try:
-        local_time = after.astimezone(ZoneInfo(zone))
-    except (OSError, KeyError, ValueError) as error:
-        raise ValueError(f"there is no time zone {zone!r}") from error
-    try:
-        due = next(CronSim(_NICKNAMES.get(text, text), local_time), None)
+        times = CronSim(_NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
     except CronSimError as error:
         raise ValueError(str(error)) from error
-    return due.astimezone(after.tzinfo) if due is not None else None
+    return (due.astimezone(after.tzinfo) for due in times)
 
 
-def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
-    """Yield the times at which a valid schedule is due."""
-    while (due := next_run(schedule, after)) is not None:
-        yield due
-        after = due
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo
+
+    # For an unknown name, zoneinfo imports each of its parts as a package, recursively.
+    if len(name) > _LONGEST_ZONE:
+        raise ValueError(f"there is no time zone with over {_LONGEST_ZONE} characters")
+    try:
+        return ZoneInfo(name)
+    except (OSError, KeyError, TypeError, ValueError) as error:
+        raise ValueError(f"there is no time zone {name!r}") from error
 
 
 def run_start(view: View, service: Service) -> datetime | None:
@@ -110,11 +120,17 @@ def check_schedule(spec: ServiceSpec, now: datetime) -> None:
 def why_no_schedule(schedule: str, now: datetime) -> str:
     """Return why a schedule is invalid or never due; "" if it is valid."""
     wanted = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
+    if len(schedule) > _LONGEST_SCHEDULE:
+        return (
+            f"a cron schedule may have at most {_LONGEST_SCHEDULE} characters, not"
+            f" {len(schedule)}: {wanted}"
+        )
+    shown = repr(schedule if len(schedule) <= _QUOTED else f"{schedule[:_QUOTED]}...")
     try:
         due = next_run(schedule, now)
     except ValueError as error:
-        return f"{schedule!r} is not a valid cron schedule ({error}): {wanted}"
-    return f"{schedule!r} is never due: {wanted}" if due is None else ""
+        return f"{shown} is not a valid cron schedule ({error}): {wanted}"
+    return f"{shown} is never due: {wanted}" if due is None else ""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

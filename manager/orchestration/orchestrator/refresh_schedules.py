@@ -2,9 +2,10 @@
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
+from itertools import islice, pairwise
 
 from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
-from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.orchestrator.cron_jobs import due_times, next_run, why_no_schedule
 from shoal.model.apps.versions import app_of
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
@@ -20,16 +21,12 @@ def why_no_refresh(schedule: str, now: datetime) -> str:
     """Return why a schedule is invalid or too frequent; "" if it is valid."""
     if why := why_no_schedule(schedule, now):
         return why
-    last = next_run(schedule, now)
-    for _ in range(_CHECKED_RUNS):
-        if last is None or (due := next_run(schedule, last)) is None:
-            break
+    for last, due in islice(pairwise(due_times(schedule, now)), _CHECKED_RUNS):
         if due - last < timedelta(hours=1):
             return (
                 f"{schedule!r} is due more than once an hour, which would use up the limits of"
                 " registries: use @hourly or less"
             )
-        last = due
     return ""
 
 

@@ -91,7 +91,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _line_count(text: str) -> str:
     if text != "all" and not (text.isascii() and text.isdigit()):
         raise argparse.ArgumentTypeError(f"{text!r} is neither a number of lines nor 'all'")
-    return text
+    return text.lstrip("0")[:18] or "0"  # still far more lines than a log has
 
 
 def run(arguments: argparse.Namespace) -> int:

@@ -36,6 +36,7 @@ from shoal.model.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from shoal.model.formats.numbers import parse_integer
 
 TIMEOUT = aiohttp.ClientTimeout(sock_connect=15, sock_read=120)
 PART_BYTES = 8 << 20
@@ -259,7 +260,7 @@ class Bucket:
         async for page in self._pages(prefix, {}):
             for node in page.iterfind("{*}Contents"):
                 name, size = node.findtext("{*}Key", ""), node.findtext("{*}Size", "")
-                yield name.removeprefix(self._prefix), int(size) if size.isdecimal() else 0
+                yield name.removeprefix(self._prefix), parse_integer(size) or 0
 
     async def _pages(
         self, prefix: str, options: Mapping[str, str]

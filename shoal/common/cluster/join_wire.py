@@ -13,6 +13,7 @@ from msgspec import Struct
 from shoal.model import errors
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.wrong_clocks import ClockSkew
 
 ROOTS_PATH = "/v1/roots"
@@ -177,7 +178,7 @@ def split_address(
     if not colon:
         host, port = address, str(default_port)
     host = host.removeprefix("[").removesuffix("]")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+    if not host or parse_integer_in_range(port, 1, 65535) is None:
         raise InvalidArgument(
             f"invalid {_ADDRESS_NAMES[field]} address {address!r}: "
             "it must be host or host:port",

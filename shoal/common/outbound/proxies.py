@@ -11,6 +11,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 import msgspec
 from yarl import URL
 
+from shoal.model.formats.numbers import parse_integer
+
 
 class Proxy(msgspec.Struct, frozen=True, kw_only=True):
     """A proxy's URL, and the headers with its credentials."""
@@ -47,7 +49,7 @@ def bypasses_proxy(host: str, port: int, no_proxy: str) -> bool:
     for entry in no_proxy.lower().replace(",", " ").split():
         name, _, number = entry.rpartition(":")
         if number.isdecimal() and name and _parse_address(entry) is None:
-            if int(number) != port:
+            if parse_integer(number) != port:
                 continue
             entry = name.strip("[]")
         if entry == "*" or _matches(host, entry):

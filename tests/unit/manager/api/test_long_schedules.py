@@ -1,0 +1,75 @@
+"""New schedules have a limit, so that none stalls a manager. Stored ones still work."""
+
+import time
+
+import pytest
+from msgspec.structs import replace
+
+from manager.backup.settings.schedule import set_schedule
+from manager.control.services import ServiceUpdate, changed_service
+from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.orchestrator.refresh_schedules import why_no_refresh
+from manager.store.encryption import Sealer
+from shoal.model.errors import InvalidArgument
+from shoal.model.shoal_labels import UPDATE_SCHEDULE
+from tests.builders import START, make_cluster, make_service, make_spec, tables
+from tests.unit.manager.backup.test_schedule_of_backups import request
+
+LONG = f"0 {'0-23,' * 50_000}1 * * *"
+
+
+def listed(first: int, last: int) -> str:
+    return ",".join(f"{number:02}" for number in range(first, last + 1))
+
+
+@pytest.mark.parametrize("why_not", [why_no_schedule, why_no_refresh])
+@pytest.mark.parametrize(
+    ("schedule", "reason"),
+    [
+        (LONG, "at most 4096 characters"),
+        (f"CRON_TZ={'a/' * 20_000}a @daily", "at most 4096 characters"),
+        (f"CRON_TZ={'a/' * 2000}a @daily", "no time zone"),
+        ("CRON_TZ=__init__/a @daily", "no time zone"),
+        (f"*/{'9' * 5000} * * * *", "at most 4096 characters"),
+    ],
+    ids=["fields", "zone", "zone within the limit", "module as zone", "number"],
+)
+def test_refusal_is_short(why_not, schedule: str, reason: str) -> None:
+    assert reason in why_not(schedule, START)[:300]
+
+
+def test_schedule_that_lists_every_value_is_accepted() -> None:
+    weekdays = ",".join(f"{day}#{n}" for day in ("MON", "TUE", "FRI") for n in range(1, 6))
+    days = f"{listed(0, 23)} {listed(1, 31)} {listed(1, 12)} {weekdays}"
+    zone = "CRON_TZ=America/Argentina/ComodRivadavia"
+    assert not why_no_schedule(f"{zone} {listed(0, 59)} {listed(0, 59)} {days}", START)
+    assert not why_no_refresh(f"{zone} 0 {days}", START)
+
+
+def test_stored_long_schedule_is_due_as_before_and_costs_little() -> None:
+    expected, began = next_run("@hourly", START), time.process_time()
+    assert next_run(LONG, START) == expected
+    assert time.process_time() - began < 0.05
+
+
+def test_service_with_stored_long_schedule_can_be_updated() -> None:
+    labels = {"com.docker.stack.namespace": "shop", UPDATE_SCHEDULE: LONG}
+    service = make_service(spec=replace(make_spec(), labels=labels))
+    view = tables(make_cluster(), service)
+
+    def update(**more: str):
+        spec = replace(service.spec, labels=labels | more)
+        return changed_service(view, service, ServiceUpdate(spec=spec, version=1), START)
+
+    assert update(team="a").spec.labels[UPDATE_SCHEDULE] == LONG
+    with pytest.raises(InvalidArgument, match="at most 4096"):
+        update(**{UPDATE_SCHEDULE: f"1{LONG}"})
+
+
+def test_backups_with_stored_long_schedule_can_get_other_settings() -> None:
+    view, sealer = tables(make_cluster()), Sealer(bytes(32))
+    with pytest.raises(InvalidArgument, match="at most 4096"):
+        set_schedule(view, request(cron=LONG), sealer, START)
+    stored = set_schedule(view, request(), sealer, START).changes[0].object
+    view.put(replace(stored, spec=replace(stored.spec, cron=LONG)))
+    assert set_schedule(view, request(cron=LONG, keep=9), sealer, START).changes
