@@ -189,6 +189,7 @@ def _check_update(
         msgspec.structs.replace(spec, name=payload.name, data=spec.data or old_data),
         kind,
         limit,
+        may_be_empty=True,
     )
 
 

@@ -55,6 +55,11 @@ ADDED_DOMAINS = "io.shoal.added-domains"
 
 Older managers refuse new labels under `shoal.`.
 """
+FILE_MODES = "io.shoal.file-modes"
+"""Service label that Shoal sets (`JSON`): The [owners and
+modes](docs/reference/compose-keys.md#owners-and-modes) that mounted files had in the project,
+so that a deploy from another machine keeps them.
+"""
 JOB_SCHEDULE = "shoal.job.schedule"
 """Service label (`0 3 * * *`): Runs a job on a [cron
 schedule](docs/guides/manage-an-app.md#run-cron-jobs), in UTC unless it begins with

@@ -1,6 +1,6 @@
 """The result of converting a Compose document: an app's specs in dependency order."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
 from graphlib import CycleError, TopologicalSorter
 
@@ -12,6 +12,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ConfigReference, ReferenceFile, SecretReference
 
 
 class Condition(StrEnum):
@@ -52,6 +53,52 @@ class ProjectBind(msgspec.Struct, frozen=True, kw_only=True):
     config: str = ""
 
 
+class MountedFile(msgspec.Struct, frozen=True, kw_only=True):
+    """A secret or config that a service mounts.
+
+    Attributes:
+        section: `secrets` or `configs`.
+        name: its name in the cluster.
+        path: the client's file that has its content, if any.
+        uid, gid, mode: what the Compose file sets.
+    """
+
+    section: str
+    name: str
+    target: str
+    path: str = ""
+    is_bind: bool = False
+    uid: str = ""
+    gid: str = ""
+    mode: int | None = None
+    default_mode: int = 0o444
+
+    def reference(self, uid: int, gid: int, mode: int) -> ReferenceFile:
+        """Return the file with this owner and mode, unless the Compose file sets others."""
+        return ReferenceFile(
+            name=self.target,
+            uid=self.uid or str(uid),
+            gid=self.gid or str(gid),
+            mode=mode if self.mode is None else self.mode,
+        )
+
+
+def secret_references(files: Iterable[MountedFile]) -> tuple[SecretReference, ...]:
+    return tuple(
+        SecretReference(secret_name=file.name, file=file.reference(0, 0, file.default_mode))
+        for file in files
+        if file.section == "secrets"
+    )
+
+
+def config_references(files: Iterable[MountedFile]) -> tuple[ConfigReference, ...]:
+    return tuple(
+        ConfigReference(config_name=file.name, file=file.reference(0, 0, file.default_mode))
+        for file in files
+        if file.section == "configs"
+    )
+
+
 class AppService(msgspec.Struct, frozen=True, kw_only=True):
     """A service of an app.
 
@@ -70,6 +117,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     pull_policy: str = ""
     required_paths: frozenset[str] = frozenset()
     binds: tuple[ProjectBind, ...] = ()
+    files: tuple[MountedFile, ...] = ()
     domain_ports: frozenset[int] | None = None
     awaits_build: bool = False
 

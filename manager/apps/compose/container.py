@@ -7,10 +7,10 @@ replaces the tasks when a user switches tools.
 import re
 from collections.abc import Iterator, Mapping
 
+from manager.apps.compose.app_spec import config_references, secret_references
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
 from manager.apps.compose.mounts import Mounts
-from manager.apps.compose.secrets_and_configs import config_references, secret_references
 from shoal.model import shoal_labels
 from shoal.model.apps.member_label import CLUSTER_LABEL
 from shoal.model.autoscaling.settings import SCALE_LABEL
@@ -53,8 +53,8 @@ def container_spec(
         healthcheck=_healthcheck(service["healthcheck"]),
         hosts=tuple(map(_hosts_line, service["extra_hosts"].texts())),
         dns_config=_dns(service),
-        secrets=secret_references(document, service),
-        configs=(*config_references(document, service), *mounts.references),
+        secrets=secret_references(mounts.files),
+        configs=config_references(mounts.files),
         isolation=service["isolation"].choice("default"),
         sysctls=service["sysctls"].text_map(),
         capability_add=added,

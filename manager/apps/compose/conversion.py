@@ -126,6 +126,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             pull_policy=pull_policy(service),
             required_paths=required_paths(service),
             binds=converted.binds,
+            files=converted.files,
             domain_ports=converted.domain_ports,
         )
         configs.update({config.name: config for config in converted.configs})

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.compose.app_spec import ProjectBind
+from manager.apps.compose.app_spec import MountedFile, ProjectBind
 from manager.apps.compose.document import Document, is_external, note_settings_of_external
 from manager.apps.compose.element import Element
 from manager.apps.compose.host_binds import bind_options, host_bind
@@ -17,11 +17,10 @@ from manager.apps.compose.project_binds import (
     is_project_bind,
     project_bind,
 )
-from manager.apps.compose.secrets_and_configs import config_of_bind
+from manager.apps.compose.secrets_and_configs import config_of_bind, mounted_files
 from shoal.model.container import DriverConfig, ImageOptions, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.spec.task import ConfigReference
 
 _REFUSED_TYPES = {
     "cluster": "there are no CSI volumes: use a named volume, with NFS in its driver_opts",
@@ -30,17 +29,17 @@ _REFUSED_TYPES = {
 
 
 class Mounts(msgspec.Struct):
-    """A service's mounts, its project binds, and the configs that replace some binds."""
+    """A service's mounts, project binds and files, and the configs that replace some binds."""
 
     mounts: list[Mount] = []
     binds: list[ProjectBind] = []
     configs: list[PayloadSpec] = []
-    references: list[ConfigReference] = []
+    files: list[MountedFile] = []
 
 
 def mounts_of(document: Document, service: Element) -> Mounts:
     """Return all mounts of a service."""
-    found = Mounts()
+    found = Mounts(files=list(mounted_files(document, service)))
     own = [(item, _mount(document, item)) for item in service["volumes"].items()]
     inherited = {
         posixpath.normpath(mount.target): (item, mount)
@@ -52,9 +51,9 @@ def mounts_of(document: Document, service: Element) -> Mounts:
         if not is_project_bind(mount):
             found.mounts.append(mount)
         elif can_be_config(document, mount) and mount.source == item["source"].text():
-            config, reference = config_of_bind(document, item)
+            config, file = config_of_bind(document, item)
             found.configs.append(config)
-            found.references.append(reference)
+            found.files.append(file)
             found.binds.append(replace(project_bind(item, mount), config=config.name))
         else:
             found.binds.append(project_bind(item, mount))
@@ -153,7 +152,13 @@ def _inherited(document: Document, service: Element) -> Iterator[tuple[Element, 
             other = document.root["services"][key]
             found = [(item, _mount(document, item)) for item in other["volumes"].items()]
             found = [(item, mount) for item, mount in found if mount.type != "tmpfs"]
-            if not found or other["volumes_from"].value or any(not m.source for _, m in found):
+            if anonymous := [mount.target for _, mount in found if not mount.source]:
+                entry.refuse(
+                    f"anonymous volumes cannot be shared: declare a top-level volume NAME, and"
+                    f" write NAME:{anonymous[0]} in {key}. That volume is new: if {key} already"
+                    " has data there, save it with `shoal cp` first"
+                )
+            elif not found or other["volumes_from"].value:
                 entry.refuse(
                     f"only named volumes and binds that {key} lists are shared: {instead}"
                 )

@@ -9,13 +9,14 @@ import posixpath
 import re
 from collections.abc import Iterator
 
+from manager.apps.compose.app_spec import MountedFile
 from manager.apps.compose.document import Document, is_external, note_settings_of_external
 from manager.apps.compose.element import Element
+from manager.apps.compose.payload_directories import member_file, member_name, members_of
 from manager.apps.compose.spec_checks import refusing
 from shoal.model.apps.compose_files import PROGRAMS
 from shoal.model.shoal_labels import REPLACE
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
-from shoal.model.spec.task import ConfigReference, ReferenceFile, SecretReference
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 
@@ -35,21 +36,31 @@ def payload_specs(document: Document, section: str) -> tuple[PayloadSpec, ...]:
             keys = ("file", "content", "environment", "labels", "template_driver")
             note_settings_of_external(declared, *keys)
             continue
-        data, templating = (
-            _data(document, declared, section),
-            declared["template_driver"].choice("golang"),
-        )
-        spec = PayloadSpec(
-            name=name,
-            labels={REPLACE: "true", **document.labels(declared["labels"])},
-            data=data or b"",
-            templating=Driver(name=templating) if templating else None,
-        )
-        if data is not None:
-            _check(declared, spec, section)
-        if found.setdefault(name, spec) != spec:
-            declared.refuse(f"the name {name!r} is used twice: give each its own name")
+        templating = declared["template_driver"].choice("golang")
+        for own_name, data in _contents(document, declared, section, name).items():
+            spec = PayloadSpec(
+                name=own_name,
+                labels={REPLACE: "true", **document.labels(declared["labels"])},
+                data=data or b"",
+                templating=Driver(name=templating) if templating else None,
+            )
+            if data is not None:
+                _check(declared, spec, section)
+            if data == b"" and own_name == name:
+                declared.notice("it is empty, so services get an empty file")
+            if found.setdefault(own_name, spec) != spec:
+                declared.refuse(f"the name {name!r} is used twice: give each its own name")
     return tuple(found.values())
+
+
+def _contents(
+    document: Document, declared: Element, section: str, name: str
+) -> dict[str, bytes | None]:
+    """Return the data of a secret or config by name; a directory has several."""
+    members = members_of(declared["file"].text(), document.files)
+    if not members or declared["content"].is_given or declared["environment"].is_given:
+        return {name: _data(document, declared, section)}
+    return {member_name(name, member): document.files[path] for member, path in members.items()}
 
 
 def _data(document: Document, declared: Element, section: str) -> bytes | None:
@@ -70,46 +81,42 @@ def _data(document: Document, declared: Element, section: str) -> bytes | None:
 
 def _check(element: Element, spec: PayloadSpec, section: str) -> None:
     limit = _LIMITS[section]
-    if not spec.data:
-        element.refuse(f"{section} cannot be empty: add content, or remove it")
-    elif len(spec.data) >= limit:
+    if len(spec.data) >= limit:
         element.refuse(
             f"it has {len(spec.data)} bytes, and {section} must have less than {limit}:"
             " put it into a volume or the image"
         )
     else:
         with refusing(element):
-            check_spec(spec, section.removesuffix("s"), limit)
+            check_spec(spec, section.removesuffix("s"), limit, may_be_empty=True)
 
 
-def secret_references(document: Document, service: Element) -> tuple[SecretReference, ...]:
-    """Return the secrets of a service, in the order of the docker CLI."""
-    found = sorted(_references(document, service, "secrets"), key=lambda one: one[0])
-    return tuple(SecretReference(secret_name=name, file=file) for name, file in found)
+def mounted_files(document: Document, service: Element) -> Iterator[MountedFile]:
+    """Yield the secrets and configs of a service, in the order of the docker CLI."""
+    for section in _LIMITS:
+        for file in sorted(_listed_files(document, service, section), key=lambda one: one.name):
+            members = members_of(file.path, document.files).items()
+            yield from [member_file(file, *member) for member in members] or [file]
 
 
-def config_references(document: Document, service: Element) -> tuple[ConfigReference, ...]:
-    """Return the configs of a service, in the order of the docker CLI."""
-    found = sorted(_references(document, service, "configs"), key=lambda one: one[0])
-    return tuple(ConfigReference(config_name=name, file=file) for name, file in found)
-
-
-def _references(
-    document: Document, service: Element, section: str
-) -> Iterator[tuple[str, ReferenceFile]]:
+def _listed_files(document: Document, service: Element, section: str) -> Iterator[MountedFile]:
     for item in service[section].items():
         key, mode = item["source"].text(), item["mode"].file_mode()
-        file = ReferenceFile(
-            name=item["target"].text() or key,
-            uid=item["uid"].text() or "0",
-            gid=item["gid"].text() or "0",
-            mode=_READABLE if mode is None else mode,
-        )
+        target, uid, gid = item["target"].text() or key, item["uid"].text(), item["gid"].text()
         if document.check_declared(section, key, item):
-            yield document.name_of(section, key), file
+            declared = document.root[section][key]
+            yield MountedFile(
+                section=section,
+                name=document.name_of(section, key),
+                target=target,
+                path="" if is_external(declared) else declared["file"].text(),
+                uid=uid,
+                gid=gid,
+                mode=mode,
+            )
 
 
-def config_of_bind(document: Document, bind: Element) -> tuple[PayloadSpec, ConfigReference]:
+def config_of_bind(document: Document, bind: Element) -> tuple[PayloadSpec, MountedFile]:
     """Return the config that distributes a project file to every node."""
     source = bind["source"].text()
     path, data = posixpath.normpath(source), document.files[source]
@@ -126,6 +133,11 @@ def config_of_bind(document: Document, bind: Element) -> tuple[PayloadSpec, Conf
             f"{source!r} has a private key and becomes a config, which `docker config inspect`"
             " shows: list it under secrets instead"
         )
-    mode = _EXECUTABLE if data.startswith(PROGRAMS) else _READABLE
-    file = ReferenceFile(name=bind["target"].text(), uid="0", gid="0", mode=mode)
-    return spec, ConfigReference(config_name=spec.name, file=file)
+    return spec, MountedFile(
+        section="configs",
+        name=spec.name,
+        target=bind["target"].text(),
+        path=source,
+        is_bind=True,
+        default_mode=_EXECUTABLE if data.startswith(PROGRAMS) else _READABLE,
+    )

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose import deploy_section
-from manager.apps.compose.app_spec import ProjectBind
+from manager.apps.compose.app_spec import MountedFile, ProjectBind
 from manager.apps.compose.autoscaling import note_shared_data, scale_label
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
@@ -47,8 +47,9 @@ _REFUSED = {
     "extends": UNRESOLVED,
     "label_file": UNRESOLVED,
     "models": NO_MODELS,
-    "pre_start": "there are no init containers: make it a service, and depend on that with"
-    " condition: service_completed_successfully",
+    "pre_start": "there are no init containers: move each step to a service of its own with the"
+    " same image, volumes and environment, and list that under depends_on with condition:"
+    " service_completed_successfully",
     "provider": "providers are plugins of Compose: create the resource beforehand, and pass its"
     " address in environment",
     "storage_opt": "a container's files have no quota: use read_only, and tmpfs with a size",
@@ -67,6 +68,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     network: NetworkSpec | None
     ports: int
     binds: tuple[ProjectBind, ...]
+    files: tuple[MountedFile, ...]
     domain_ports: frozenset[int]
 
 
@@ -129,6 +131,7 @@ def convert_service(
         isolated,
         len(ports),
         tuple(mounts.binds),
+        tuple(mounts.files),
         domain_ports(service, ports),
     )
 

@@ -15,6 +15,8 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec, with_services
 from manager.apps.compose.conversion import convert_with_gaps
 from manager.apps.compose.element import Findings
+from manager.apps.compose.file_modes import with_file_modes
+from manager.apps.compose.payload_directories import with_deployed_members
 from manager.apps.compose.project_binds import path_below
 from manager.apps.specs.merging import merged
 from manager.apps.specs.service_specs import (
@@ -62,7 +64,10 @@ def converted(
     app = convert_with_gaps(name, _with_flags(document, by_name), files, {}, findings, paths)
     present = {key: one for key in app.services if (one := by_name.get(key.replace(".", "-")))}
     services = {}
-    for key, service in app.services.items():
+    payloads = {payload.name for payload in (*app.secrets, *app.configs)}
+    for key, listed in app.services.items():
+        service = with_deployed_members(listed, present.get(key), payloads)
+        service = with_file_modes(service, present.get(key), {})
         spec = canonical_service(_with_stored_binds(service, present.get(key)))
         written = document["services"][key]
         has_default = app.name and (key not in present or present[key].task_template.networks)

@@ -1,5 +1,7 @@
 """Turns a converted project into a `Deploy`. Pure."""
 
+from collections.abc import Container
+
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import (
@@ -7,6 +9,7 @@ from manager.apps.compose.app_spec import (
     chosen_services,
     with_services,
 )
+from manager.apps.compose.file_modes import file_mode_notices, with_file_modes
 from manager.apps.intents.kinds import Deploy
 from manager.apps.records.versions import current_specs
 from manager.apps.volumes.shared_seeds import reseeded_services
@@ -24,6 +27,7 @@ from shoal.model.volumes.local_volumes import volume_warnings
 def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
     """Return the part of a project that the request selects."""
     chosen = chosen_services(app, request)
+    app = _with_file_modes(view, app, chosen, request)
     names = {key: service.spec.name for key, service in app.services.items()}
     services = {
         names[key]: replace(
@@ -80,6 +84,19 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         request_id=request.request_id,
         ingress_email=request.email,
     )
+
+
+def _with_file_modes(
+    view: View, app: AppSpec, chosen: Container[str], request: DeployRequest
+) -> AppSpec:
+    current, local = current_specs(view, app.name), request.file_modes
+    services, notices = dict(app.services), list(app.notices)
+    for key, service in app.services.items():
+        stored = current.get(service.spec.name)
+        services[key] = with_file_modes(service, stored, local)
+        if key in chosen:
+            notices += file_mode_notices(service, stored, local, request.files)
+    return replace(app, services=services, notices=tuple(notices))
 
 
 def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:

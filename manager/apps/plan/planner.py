@@ -258,14 +258,14 @@ class Planner:
     def _payloads(self, specs: Payloads) -> Iterator[tuple[str, Secret | Config]]:
         for spec in specs.secrets:
             with self._checking("secret", spec.name):
-                check_spec(spec, "secret", SECRET_BYTES)
+                check_spec(spec, "secret", SECRET_BYTES, may_be_empty=True)
                 yield (
                     "secret",
                     new_secret(self._sealer, spec, SecretID(self._ids.new()), self._now),
                 )
         for spec in specs.configs:
             with self._checking("config", spec.name):
-                check_spec(spec, "config", CONFIG_BYTES)
+                check_spec(spec, "config", CONFIG_BYTES, may_be_empty=True)
                 yield "config", new_config(spec, ConfigID(self._ids.new()), self._now)
 
     def _add(self, kind: str, name: str, changes: tuple[Change, ...]) -> None:

@@ -19,7 +19,12 @@ from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.canaries import require_canaries
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.deploy_options import DeployOptions
-from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
+from shoal.cli.apps.deploy_request import (
+    check_file_support,
+    deploy_request,
+    last_exposed_ports,
+    services_to_deploy,
+)
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.dry_run import report_plan
@@ -267,6 +272,7 @@ async def _build_and_apply(
 ) -> Verdict:
     names = services_to_deploy(project, options)
     request = await deploy_request(project, options, say)
+    await check_file_support(rollout.client, request, say)
     with open_display(f"Deploying {project.name}", options.progress) as display:
         rows = FileRows(display)
         files = BindFiles(rollout.client, project, rows)
@@ -314,6 +320,7 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
         exposed = await last_exposed_ports(client, project)
         project = implied_project.with_published_ports(project, exposed)
     request = await deploy_request(project, options, say)
+    await check_file_support(client, request, say)
     with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, FileRows(display)).read(request)
     plan = await _plan(client, project, replace(request, binds=binds))

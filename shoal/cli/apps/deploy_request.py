@@ -1,17 +1,21 @@
 """Builds a deploy request from a project and the command line."""
 
 import asyncio
+import stat
 from collections.abc import Callable
 from typing import Any
 
 from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import has_release, require_release
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
+from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps import DeployRequest
 from shoal.model.errors import NotFound
+from shoal.model.formats.wording import first_names
 
 
 def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
@@ -35,6 +39,7 @@ async def deploy_request(
     return DeployRequest(
         document=project.document,
         files=project.files,
+        file_modes=await asyncio.to_thread(local_modes, project.files, project.directory),
         written=project.written,
         variables=project.variables,
         unbuilt=tuple(name for name, service in services.items() if "build" in service),
@@ -52,6 +57,30 @@ async def deploy_request(
         origin=await asyncio.to_thread(project_origin, project.directory),
         commit=await asyncio.to_thread(project_commit, project.directory),
     )
+
+
+async def check_file_support(
+    client: Client, request: DeployRequest, warn: Callable[[str], None]
+) -> None:
+    """Refuse directories as secrets, and warn of lost owners, if the manager is too old."""
+    for section in ("secrets", "configs"):
+        for key, declared in request.document.get(section, {}).items():
+            is_sent = "file" in declared and not declared.get("external")
+            if is_sent and not request.files.get(declared["file"]):
+                await require_release(
+                    client, "0.6", f"{section}.{key}: an empty file or a directory"
+                )
+    private = [
+        path
+        for path, local in request.file_modes.items()
+        if local.owner is not None and not local.mode & stat.S_IROTH
+    ]
+    if private and not await has_release(client, "0.6"):
+        warn(
+            f"warning: {client.url} runs a Shoal before 0.6, which mounts"
+            f" {first_names(private, 5)} as root's and readable for all. Upgrade the managers,"
+            " or set uid, gid and mode under the service's secrets."
+        )
 
 
 async def last_exposed_ports(client: Client, project: Project) -> list[str]:

@@ -18,6 +18,7 @@ from shoal.cli.binds.git import (
 )
 from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project
+from shoal.cli.compose.referenced_files import files_at
 from shoal.cli.compose.relative_binds import relative_binds, relative_devices
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_reader import Files
@@ -100,11 +101,12 @@ def check_sent_files(app: str, project: Project) -> None:
     """Refuse an untracked secret, config or bound file, which cannot start empty."""
     document, directory = project.document, project.directory
     for key, secret in document.get("secrets", {}).items():
-        if "file" in secret and not is_tracked(directory, directory / secret["file"]):
-            raise InvalidArgument(
-                f"secrets.{key}: {secret['file']} is not in Git, so a review app does not get"
-                f" it: {how_to_set_secret(app, key)}"
-            )
+        for file in files_at(directory, secret["file"]) if "file" in secret else ():
+            if not is_tracked(directory, directory / file):
+                raise InvalidArgument(
+                    f"secrets.{key}: {file} is not in Git, so a review app does not get"
+                    f" it: {how_to_set_secret(app, key)}"
+                )
     for key, secret in project.build_secrets.items():
         if "file" in secret and not is_tracked(directory, directory / secret["file"]):
             raise InvalidArgument(
@@ -112,7 +114,10 @@ def check_sent_files(app: str, project: Project) -> None:
                 f" not get it: write `environment: KEY` instead, and {how_to_set(app)}"
             )
     configs = [
-        (one["file"], True) for one in document.get("configs", {}).values() if "file" in one
+        (file, True)
+        for one in document.get("configs", {}).values()
+        if "file" in one
+        for file in files_at(directory, one["file"])
     ]
     has_repository = tracked_files(directory.resolve(), directory.resolve()) is not None
     for source, is_read_only in (*configs, *_bound_paths(project)):

@@ -34,9 +34,13 @@ async def check_version(client: Client) -> None:
 
 async def require_release(client: Client, since: str, feature: str) -> None:
     """Raise if the manager is older: it would ignore a new flag, or refuse a new route."""
-    served = await client.get(API_VERSIONS.path(), ApiVersions)
-    if series(served.release) < series(f"{since}.0"):
+    if not await has_release(client, since):
         raise FailedPrecondition(f"{feature} needs Shoal {since}: upgrade {client.url}")
+
+
+async def has_release(client: Client, since: str) -> bool:
+    served = await client.get(API_VERSIONS.path(), ApiVersions)
+    return series(served.release) >= series(f"{since}.0")
 
 
 async def _why_not_served(client: Client) -> str:

@@ -1,5 +1,6 @@
 """Reads a project's local files."""
 
+import os
 from pathlib import Path
 
 from shoal.cli.compose.checkout import check_readable
@@ -21,7 +22,13 @@ def read_file(path: Path, name: str) -> bytes:
         with path.open("rb") as file:
             return _within_limit(file.read(_MAX_SIZE + 1), name)
     except OSError as error:
-        raise InvalidArgument(f"cannot read {name}: {error.strerror}") from error
+        raise unreadable(name, error) from error
+
+
+def unreadable(name: str, error: OSError) -> InvalidArgument:
+    needs_root = isinstance(error, PermissionError) and os.geteuid() != 0
+    advice = ". If another user must own it, run the command with sudo -E" * needs_root
+    return InvalidArgument(f"cannot read {name}: {error.strerror}{advice}")
 
 
 def _within_limit(content: bytes, name: str) -> bytes:

@@ -31,6 +31,7 @@ from msgspec import field
 from shoal.model.api.canaries import CanaryOptions, CanaryStatus
 from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.file_modes import LocalMode
 from shoal.model.apps.project_binds import LocalBind
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
@@ -58,6 +59,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         document: the Compose document in its long form.
         files: the contents of the files that it names.
+        file_modes: the modes and owners of those files.
         written: the original Compose files, stored for the editor and for new variables.
         variables: what else it takes to interpolate them again.
         images: by service, the name of the image that was built for it on the manager's host.
@@ -86,6 +88,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
 
     document: Mapping[str, Any]
     files: Mapping[str, bytes] = field(default_factory=dict)
+    file_modes: Mapping[str, LocalMode] = field(default_factory=dict)
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()
     images: Mapping[str, str] = field(default_factory=dict)

@@ -17,14 +17,15 @@ CONFIG_BYTES = 1000 * 1024
 _NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-_.]{0,62}[a-zA-Z0-9])?", re.ASCII)
 
 
-def check_spec(spec: PayloadSpec, kind: str, limit: int) -> None:
-    """Refuse a secret or config that is not valid."""
+def check_spec(spec: PayloadSpec, kind: str, limit: int, *, may_be_empty: bool = False) -> None:
+    """Refuse an invalid secret or config. Compose allows empty ones, Swarm does not."""
     check_payload_name(spec.name)
     check_label_names(spec.labels, "Labels", SWARM_WORDING)
     check_shoal_labels(spec.labels, OF_PAYLOADS)
     if spec.driver is not None and spec.driver.name:
         raise unimplemented("Driver", f"{kind} drivers are not supported")
-    check_payload(spec.data, kind, limit)
+    if spec.data or not may_be_empty:
+        check_payload(spec.data, kind, limit)
     check_limits(msgspec.structs.replace(spec, data=b""))
     if templating_of(spec) not in ("", "golang"):
         raise invalid("Templating.Name", f"{templating_of(spec)!r} is not golang")

@@ -1,0 +1,197 @@
+"""Gives a service's secrets, configs and bound files their owners and modes. Pure.
+
+The label `FILE_MODES` has what each mount got from its file, so a client that knows less about
+the file changes nothing. A deployed mount that the label lacks is from a release before 0.6,
+and keeps its form.
+"""
+
+import posixpath
+import re
+import stat
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import AppService, MountedFile
+from shoal.model.apps.compose_files import PROGRAMS
+from shoal.model.apps.file_modes import LocalMode
+from shoal.model.apps.versions import short_name
+from shoal.model.shoal_labels import FILE_MODES
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec, ReferenceFile
+
+_EXECUTABLE, _PERMISSIONS = 0o555, 0o777
+_FORM = re.compile(r"(\d{1,10}):(\d{1,10}) ([0-7]{4})", re.ASCII)
+_Place = tuple[str, str]
+"""A mount's section and target."""
+
+
+class _Form(NamedTuple):
+    uid: int
+    gid: int
+    mode: int
+
+    @property
+    def has_owner(self) -> bool:
+        return bool(self.uid or self.gid)
+
+    @property
+    def text(self) -> str:
+        return f"{self.uid}:{self.gid} {self.mode:04o}"
+
+
+class _Mount(NamedTuple):
+    """A mounted file, with what is known about it.
+
+    Attributes:
+        earlier: its form in the stored spec's label.
+        is_old: a release before 0.6 has deployed it.
+    """
+
+    file: MountedFile
+    local: LocalMode | None
+    earlier: _Form | None
+    is_old: bool
+
+    @property
+    def form(self) -> _Form:
+        local, earlier, default = self.local, self.earlier, self.file.default_mode
+        if local is not None and local.owner is not None:
+            return _Form(*local.owner, local.mode & _PERMISSIONS)
+        if earlier is not None and earlier.has_owner:
+            return earlier
+        mode = local.mode if local is not None else earlier.mode if earlier is not None else 0
+        return _Form(0, 0, _EXECUTABLE if mode & stat.S_IXUSR else default)
+
+    @property
+    def wanted(self) -> ReferenceFile:
+        return self.file.reference(*self.form)
+
+
+def with_file_modes(
+    service: AppService, stored: ServiceSpec | None, local: Mapping[str, LocalMode]
+) -> AppService:
+    """Return the service with its files' modes. `local` has the client's reports by path."""
+    mounts = [
+        mount
+        for mount in _mounts(service, stored, local)
+        if not mount.is_old and (mount.file.path or mount.earlier)
+    ]
+    if not mounts:
+        return service
+    wanted = {(mount.file.section, mount.file.target): mount.wanted for mount in mounts}
+    forms = {_key(mount.file.section, mount.file.target): mount.form.text for mount in mounts}
+    spec = service.spec
+    container = spec.task_template.container_spec or ContainerSpec()
+    changed = {
+        section: tuple(
+            replace(one, file=wanted.get((section, one.file.name), one.file))
+            for one in getattr(container, section)
+        )
+        for section in ("secrets", "configs")
+    }
+    template = replace(spec.task_template, container_spec=replace(container, **changed))
+    labels = {**spec.labels, FILE_MODES: msgspec.json.encode(forms, order="sorted").decode()}
+    return replace(service, spec=replace(spec, labels=labels, task_template=template))
+
+
+def file_mode_notices(
+    service: AppService,
+    stored: ServiceSpec | None,
+    local: Mapping[str, LocalMode],
+    contents: Mapping[str, bytes],
+) -> Iterator[str]:
+    """Name the files whose mode in the container differs in a way that programs notice."""
+    for mount in _mounts(service, stored, local):
+        if text := _notice(mount, contents.get(mount.file.path, b"")):
+            yield f"service {short_name(service.spec)}: {text}"
+
+
+def _notice(mount: _Mount, content: bytes) -> str:
+    file, form, wanted = mount.file, mount.form, mount.wanted
+    if mount.local is None:
+        return ""
+    if mount.is_old:
+        return _old_mount_notice(mount, content)
+    is_private = not wanted.mode & stat.S_IROTH
+    if is_private and form.has_owner and mount.local.owner is None and file.mode is None:
+        return (
+            f"{file.path} keeps the owner {wanted.uid}:{wanted.gid} and the mode"
+            f" {wanted.mode:04o} of an earlier deploy. To change them, {_how_to_set(file)}"
+        )
+    is_opened = not (is_private or mount.local.mode & stat.S_IROTH) and file.mode is None
+    if is_opened and mount.earlier is None and b"PRIVATE KEY-----" in content:
+        return (
+            f"all users in the container can read the private key {file.path}. If the program"
+            f" refuses that, as PostgreSQL does, {_how_to_set(file)}"
+        )
+    return ""
+
+
+def _how_to_set(file: MountedFile) -> str:
+    if file.is_bind:
+        return f"mount it as a secret with `target: {file.target}`, uid, gid and mode"
+    return f"set uid, gid and mode under the service's {file.section}"
+
+
+def _old_mount_notice(mount: _Mount, content: bytes) -> str:
+    file, wanted = mount.file, mount.wanted
+    present = file.reference(0, 0, file.default_mode)
+    if wanted != present and not wanted.mode & stat.S_IROTH:
+        keys = f'uid: "{wanted.uid}", gid: "{wanted.gid}", mode: {wanted.mode:04o}'
+    elif wanted.mode & ~present.mode & stat.S_IXUSR and content.startswith(PROGRAMS):
+        keys = f"mode: {wanted.mode:04o}"
+    else:
+        return ""
+    step = f"set `{keys}` under the service's {file.section}"
+    if file.is_bind:
+        step = f"replace the bind with a secret that has `target: {file.target}`"
+    return (
+        f"{file.path} keeps the owner {present.uid}:{present.gid} and the mode"
+        f" {present.mode:04o}, because a Shoal before 0.6 mounted it. To get the file's own,"
+        f" {step}"
+    )
+
+
+def _mounts(
+    service: AppService, stored: ServiceSpec | None, local: Mapping[str, LocalMode]
+) -> Iterator[_Mount]:
+    forms, deployed = _stored_forms(stored), deployed_files(stored)
+    by_name = {
+        (section, name): forms.get(_key(section, target))
+        for (section, target), name in deployed.items()
+    }
+    keys = {_key(*place) for place in deployed}
+    for file in service.files:
+        key = _key(file.section, file.target)
+        earlier = forms.get(key) if key in keys else by_name.get((file.section, file.name))
+        yield _Mount(file, local.get(file.path), earlier, key in keys and earlier is None)
+
+
+def deployed_files(spec: ServiceSpec | None) -> dict[_Place, str]:
+    """Return the names of a spec's secrets and configs, by section and target."""
+    container = (spec.task_template.container_spec if spec else None) or ContainerSpec()
+    secrets = {("secrets", s.file.name): s.secret_name for s in container.secrets if s.file}
+    configs = {("configs", c.file.name): c.config_name for c in container.configs if c.file}
+    return secrets | configs
+
+
+def _key(section: str, target: str) -> str:
+    """Return a mount's key in the label, which is the same for each spelling of its target."""
+    directory = "/run/secrets" if section == "secrets" else "/"
+    return f"{section}:{posixpath.normpath(posixpath.join(directory, target))}"
+
+
+def _stored_forms(spec: ServiceSpec | None) -> dict[str, _Form]:
+    text = spec.labels.get(FILE_MODES, "{}") if spec is not None else "{}"
+    try:
+        forms = msgspec.json.decode(text, type=dict[str, str])
+    except msgspec.DecodeError:  # any client can write a label
+        return {}
+    return {
+        key: _Form(int(found[1]), int(found[2]), int(found[3], 8))
+        for key, form in forms.items()
+        if (found := _FORM.fullmatch(form))
+    }

@@ -1,0 +1,141 @@
+"""The owners and modes of mounted files, through the later changes of an app."""
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.file_modes import LocalMode
+from shoal.model.errors import InvalidArgument
+from shoal.model.shoal_labels import FILE_MODES
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_settings_in_editor import edit, editor_of
+
+SHOP = """\
+services:
+  db:
+    image: db:1
+    environment: {LEVEL: "${LEVEL:-1}"}
+    volumes: ["./key:/key:ro"]
+    secrets: [key]
+    configs: [start.sh]
+secrets: {key: {file: key}}
+configs: {start.sh: {file: start.sh}}
+"""
+FILES = {"key": "-----BEGIN PRIVATE KEY-----", "start.sh": "#!/bin/sh"}
+OF_SERVER = {"./key": LocalMode(0o600, (999, 999)), "./start.sh": LocalMode(0o755)}
+OF_LAPTOP = {"./key": LocalMode(0o600), "./start.sh": LocalMode(0o775)}
+KEPT = {"/key": "999:999 600", "key": "999:999 600", "start.sh": "0:0 555"}
+EARLIER = {"/key": "0:0 444", "key": "0:0 444", "start.sh": "0:0 444"}
+
+
+def modes(app: SettingsApp) -> dict[str, str]:
+    container = app.container("db")
+    files = (reference.file for reference in (*container.secrets, *container.configs))
+    return {file.name: f"{file.uid}:{file.gid} {file.mode:o}" for file in files}
+
+
+def with_secret(entry: str) -> str:
+    return SHOP.replace("secrets: [key]", f"secrets: [{{source: key, {entry}}}]")
+
+
+async def deploy_as_earlier_release(app: SettingsApp) -> None:
+    project = await app.load({"compose.yaml": SHOP, **FILES})
+    request = DeployRequest(document=project.document, files=project.files)
+    intent = await app.deployer.project("shop", request)
+    service = intent.app.services["shop_db"]
+    labels = {name: text for name, text in service.spec.labels.items() if name != FILE_MODES}
+    service = replace(service, spec=replace(service.spec, labels=labels))
+    intent = replace(intent, app=replace(intent.app, services={"shop_db": service}))
+    assert (await app.cluster.roll_out(intent, 0)).succeeded
+
+
+@with_app
+async def test_other_clones_and_old_clients_keep_the_modes(app: SettingsApp):
+    await app.deploy(SHOP, FILES, file_modes=OF_SERVER)
+    assert modes(app) == KEPT
+    for reported in (OF_LAPTOP, {}, OF_SERVER):
+        assert not (await app.deploy(SHOP, FILES, file_modes=reported)).changed
+    await app.deploy(SHOP, FILES | {"key": "rotated"}, file_modes=OF_LAPTOP)
+    assert (app.secrets("db"), modes(app)) == ({"key": b"rotated"}, KEPT)
+    assert "./key keeps the owner 999:999 and the mode 0600" in app.notices
+
+
+@with_app
+async def test_settings_edits_and_rollbacks_keep_the_modes(app: SettingsApp):
+    await app.deploy(SHOP, FILES, file_modes=OF_SERVER)
+    source = editor_of(app).source()
+    assert (source.text, source.notices) == (SHOP, ())
+    assert FILE_MODES not in editor_of(app, generated=True).source().text
+    await app.set(LEVEL="2")
+    await edit(app, "db:1", "db:2")
+    await app.rollback()
+    assert modes(app) == KEPT
+    await app.set_secret(key=b"stored")
+    assert (app.secrets("db"), modes(app)) == ({"key": b"stored"}, KEPT)
+    assert not (await app.deploy(SHOP, FILES, file_modes=OF_SERVER)).changed
+    await edit(app, "secrets: [key]", "secrets: [{source: key, target: /tls}]")
+    assert modes(app)["/tls"] == "999:999 600"
+
+
+@with_app
+async def test_chown_after_the_first_deploy_takes_effect(app: SettingsApp):
+    await app.deploy(SHOP, FILES, file_modes=OF_LAPTOP)
+    assert modes(app) == EARLIER | {"start.sh": "0:0 555"}
+    assert "all users in the container can read the private key ./key" in app.notices
+    await app.deploy(SHOP, FILES, file_modes=OF_LAPTOP)
+    assert "all users" not in app.notices
+    await app.deploy(SHOP, FILES, file_modes=OF_SERVER)
+    assert modes(app) == KEPT
+
+
+@with_app
+async def test_values_of_the_compose_file_win_until_they_are_removed(app: SettingsApp):
+    await app.deploy(with_secret("uid: '70', mode: 0400"), FILES, file_modes=OF_SERVER)
+    assert modes(app)["key"] == "70:999 400"
+    await app.deploy(SHOP, FILES, file_modes=OF_LAPTOP)
+    assert modes(app) == KEPT
+
+
+@with_app
+async def test_mounts_of_an_earlier_release_change_only_with_the_advice(app: SettingsApp):
+    await deploy_as_earlier_release(app)
+    tasks = app.cluster.running("db")
+    assert not (await app.deploy(SHOP, FILES, file_modes=OF_SERVER)).changed
+    assert (modes(app), app.cluster.running("db")) == (EARLIER, tasks)
+    steps = 'uid: "999", gid: "999", mode: 0600', "mode: 0555", "target: /key"
+    assert all(f"`{step}`" in app.notices for step in steps)
+    advised = (
+        with_secret(f"{steps[0]}}}, {{source: key, {steps[2]}")
+        .replace('["./key:/key:ro"]', "[]")
+        .replace("[start.sh]", f"[{{source: start.sh, {steps[1]}}}]")
+    )
+    await app.deploy(advised, FILES, file_modes=OF_SERVER)
+    assert (modes(app), app.notices) == (KEPT, "")
+
+
+@with_app
+async def test_empty_secret_and_config_are_deployed_with_a_notice(app: SettingsApp):
+    compose = SHOP.replace('["./key:/key:ro"]', "[]")
+    assert (await app.deploy(compose, {"key": "", "start.sh": ""})).succeeded
+    assert app.secrets("db") == {"key": b""}
+    assert "secrets.key" in app.notices
+    assert "is empty" in app.notices
+
+
+@with_app
+async def test_directory_becomes_one_secret_for_each_file(app: SettingsApp):
+    compose = SHOP.replace("{key: {file: key}}", "{key: {file: tls}}")
+    files = FILES | {"tls/a.pem": "a", "tls/b.pem": "b"}
+    reported = {"./tls/b.pem": LocalMode(0o640, (0, 110))}
+    await app.deploy(compose, files, file_modes=reported)
+    assert app.secrets("db") == {"key/a.pem": b"a", "key/b.pem": b"b"}
+    source = editor_of(app).source()
+    assert (source.text, source.notices) == (compose, ())
+    await app.set_secret(other=b"other")
+    await edit(app, "secrets: [key]", "secrets: [key, other]")
+    assert app.secrets("db").keys() == {"key/a.pem", "key/b.pem", "other"}
+    assert (modes(app)["key/a.pem"], modes(app)["key/b.pem"]) == ("0:0 444", "0:110 640")
+    with pytest.raises(InvalidArgument, match="use `shoal deploy`"):
+        await edit(app, "[key, other]", "[{source: key, target: /tls}]")
+    await app.deploy(compose, FILES | {"tls/a.pem": "new"})
+    assert app.secrets("db") == {"key/a.pem": b"new"}
