@@ -8,6 +8,7 @@ from aiohttp import web
 
 from agent.engine.engine import Engine
 from agent.engine.files.copy import ContainerFiles, Stat
+from agent.engine.files.volume_use import using_volumes
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes
@@ -45,7 +46,10 @@ class ArchiveHandlers:
         called, path = call.parts["id"], _path(call)
         container = self._engine.find(called)
         found = await self._copying.stat_path(container, path, called)
-        async with self._copying.pack(container, path, called) as archive:
+        async with (
+            using_volumes(self._engine.replicated, container),
+            self._copying.pack(container, path, called) as archive,
+        ):
             self._engine.lifecycle.publish(container, "archive-path")
             return await _send_archive(call, archive, {_STAT: _encoded(found)})
 
@@ -64,15 +68,16 @@ class ArchiveHandlers:
             async for chunk in call.request.content.iter_chunked(1 << 18):
                 yield chunk
 
-        await self._copying.unpack(
-            container,
-            _path(call),
-            chunks(),
-            no_overwrite=call.flag("noOverwriteDirNonDir"),
-            as_container_user=call.flag("copyUIDGID"),
-            in_place=call.flag("inPlace"),
-            shown_name=call.parts["id"],
-        )
+        async with using_volumes(self._engine.replicated, container):
+            await self._copying.unpack(
+                container,
+                _path(call),
+                chunks(),
+                no_overwrite=call.flag("noOverwriteDirNonDir"),
+                as_container_user=call.flag("copyUIDGID"),
+                in_place=call.flag("inPlace"),
+                shown_name=call.parts["id"],
+            )
         self._engine.lifecycle.publish(container, "extract-to-dir")
         # Older nodes ignore the flag, so the client needs a confirmation.
         return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)

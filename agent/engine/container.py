@@ -35,6 +35,7 @@ class Container:
         delays: why the running container's volume or log is waiting for a plugin.
         execs: ids of its execs.
         tunnels: how many `shoal forward` commands are connected to it.
+        copies: the deadlines with which a stop ends the copies of a one-off task.
         secret_env: secret variables, which must be left out of the record on disk.
         restart_delay: the last delay before a restart by restart policy.
         task_over: the container's task has ended or is stopping, so it must not restart.
@@ -64,6 +65,7 @@ class Container:
         self.delays: dict[str, str] = {}
         self.execs: set[str] = set()
         self.tunnels = 0
+        self.copies: set[asyncio.Timeout] = set()
         self.secret_env: tuple[str, ...] = ()
         self.backoff: timedelta | None = None
         self.cancel_restart = asyncio.Event()

@@ -110,8 +110,10 @@ class ContainerRemover:
     def _remove_volumes(self, container: Container) -> None:
         if any(other.damage for other in self._registry):  # it may use them too
             return
+        # As in Docker, an anonymous volume that was mounted by its name belongs to others.
+        named = {mount.source for mount in container.record.host_config.mounts}
         for mount in container.record.mounts:
-            if mount.type != "volume" or self.users_of(mount.name):
+            if mount.type != "volume" or mount.name in named or self.users_of(mount.name):
                 continue
             if mount.name in self._volumes.outdated:  # it has the only copy of that data
                 continue

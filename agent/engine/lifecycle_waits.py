@@ -16,7 +16,13 @@ _KILL_SECONDS = 20.0
 
 
 async def wait_for_start(container: Container) -> None:
-    """Wait for any start in progress, so the container can be stopped after it."""
+    """Wait for any start in progress, so the container can be stopped after it.
+
+    A copy through a one-off task holds the same lock, and is ended.
+    """
+    for copy in container.copies:
+        if not copy.expired():
+            copy.reschedule(asyncio.get_running_loop().time())
     if container.lock.locked() and container.state.status in ("created", "exited"):
         async with container.lock:
             return

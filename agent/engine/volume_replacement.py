@@ -52,7 +52,8 @@ def running_users(engine: Engine, name: str) -> list[Container]:
 
 
 def check_unused(engine: Engine, name: str) -> None:
-    if users := running_users(engine, name):
+    containers = map(engine.find, engine.users_of(name))
+    if users := [user for user in containers if user.state.running or user.copies]:
         user = users[0].record.name.lstrip("/")
         raise Conflict(f"container {user} uses volume {name}: stop it first")
 

@@ -17,7 +17,12 @@ from manager.apps.plan.risk_confirmation import identified, unconfirmed
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.app_lifecycle import LifecycleRequest, RunRequest, ScaleRequest
+from shoal.model.api.app_lifecycle import (
+    CopyRequest,
+    LifecycleRequest,
+    RunRequest,
+    ScaleRequest,
+)
 from shoal.model.api.apps import DeployEvent
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import warning_notices
@@ -75,6 +80,15 @@ class LifecycleHandlers:
         request, runs = await call.body(RunRequest), self._runs(call)
         await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create(request)
+        stream = await call.stream("application/json")
+        await runs.follow(service, stream.json)
+        return stream.response
+
+    @handles(shoal_routes.APP_COPY)
+    async def copy(self, call: Call) -> web.StreamResponse:
+        request, runs = await call.body(CopyRequest), self._runs(call)
+        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
+        service = await runs.create_for_copy(request)
         stream = await call.stream("application/json")
         await runs.follow(service, stream.json)
         return stream.response

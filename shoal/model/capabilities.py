@@ -55,6 +55,7 @@ class Capability(Enum):
     REDIRECTS = "0.5", "x-shoal-redirect-from"
     APP_LIFECYCLE = "0.6", "Docker's lifecycle for the containers of an app"
     DOCKERENV = "0.6", "the label shoal.dockerenv"
+    VOLUME_FILES = "0.6", "a copy without a running task"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

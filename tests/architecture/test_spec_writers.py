@@ -32,7 +32,7 @@ OTHERS = {
         "backup/volumes/coming_specs.py:coming_view",
     ),
     "the service is in no version: a one-off task, a canary's candidate, or the ingress": (
-        "apps/commands/runs.py:create",
+        "apps/commands/runs.py:_store",
         "apps/rollout/canary/gate.py:_beginning",
         "autoscaling/candidates.py:resizing",
         "control/floating_ip.py:reconcile",

@@ -209,6 +209,8 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.APP_REMOVE: Example(query=("volumes",)),
     shoal_routes.APP_SCALE: Example(body={"Replicas": {"web": 1}}),
     shoal_routes.APP_RUN: Example(body={"Service": "web", "Command": ["id"], "Detach": True}),
+    # With a node that exists, the response would not end.
+    shoal_routes.APP_COPY: Example(body={"Service": "web", "Node": "nosuch"}),
     shoal_routes.APP_PREVIEW: _SOURCE,
     shoal_routes.APP_NEW_PREVIEW: Example(body={"Text": "services: {a: {build: .}}"}),
     shoal_routes.DOMAIN_CHANGE: Example(body={"Remove": ["b.test"]}),

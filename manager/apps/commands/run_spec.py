@@ -42,8 +42,22 @@ _SERVERS = """
 
 def run_spec(view: View, service: Service, request: RunRequest, suffix: str) -> ServiceSpec:
     """Return a job that runs like a task of the service, but receives no requests."""
+    task = _model_task(view, service)
+    container = _container(service, request, _mounts(view, service, request, task))
+    node = _node_of_data(view, service, task) if container.mounts else None
+    return one_off_spec(service, container, node, f"-run-{suffix}")
+
+
+def one_off_spec(
+    service: Service, container: ContainerSpec, node: NodeID | None, ending: str
+) -> ServiceSpec:
+    """Return the job for one container of a service. Its name gets the `ending`."""
     spec = service.spec
-    ending = f"-run-{suffix}"
+    container = replace(
+        container,
+        labels={**container.labels, RUN_OF_LABEL: spec.name},
+        healthcheck=HealthConfig(test=("NONE",)),
+    )
     labels = {
         name: value
         for name, value in spec.labels.items()
@@ -53,9 +67,6 @@ def run_spec(view: View, service: Service, request: RunRequest, suffix: str) -> 
             and name.removeprefix(run_options.PREFIX) not in _DROPPED_OPTIONS
         )
     }
-    task = _model_task(view, service)
-    container = _container(service, request, _mounts(view, service, request, task))
-    node = _node_of_data(view, service, task) if container.mounts else None
     return ServiceSpec(
         name=spec.name[: SERVICE_NAME_LENGTH - len(ending)] + ending,
         # Without the schedule, `job_modes` would repeat the command after a node failure.
@@ -149,7 +160,6 @@ def _container(
         command, args = request.command, ()
     return replace(
         own,
-        labels={**own.labels, RUN_OF_LABEL: service.spec.name},
         command=command,
         args=args,
         env=(*env, *(entry_for(*variable.split("=", 1)) for variable in request.env)),
@@ -158,7 +168,6 @@ def _container(
         tty=request.tty,
         open_stdin=not request.detach,
         mounts=mounts,
-        healthcheck=HealthConfig(test=("NONE",)),
     )
 
 

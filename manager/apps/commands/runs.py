@@ -11,6 +11,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.commands.copy_spec import copy_spec, node_of_replica
 from manager.apps.commands.run_spec import check_data_is_free, is_server, run_spec
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.node_versions import require_new_nodes
@@ -24,7 +25,7 @@ from manager.store.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.api.app_lifecycle import RunEvent, RunRequest
+from shoal.model.api.app_lifecycle import CopyRequest, RunEvent, RunRequest
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
@@ -33,6 +34,7 @@ from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
 _log = structlog.get_logger(__name__)
@@ -40,6 +42,8 @@ _log = structlog.get_logger(__name__)
 LEASE = timedelta(minutes=2)
 """Longer than an election, during which it cannot be renewed."""
 _SUFFIX_LENGTH = 6
+_Derive = Callable[[Service, str], tuple[ServiceSpec, bool]]
+"""Takes the origin and the suffix of a run's name; returns its spec, and `OneOff.is_server`."""
 
 
 class Runs:
@@ -54,19 +58,41 @@ class Runs:
 
     async def create(self, request: RunRequest) -> Service:
         """Store a run, and return its temporary service."""
-        if not request.service:
+
+        def derive(origin: Service, suffix: str) -> tuple[ServiceSpec, bool]:
+            if serves := is_server(origin, request):
+                check_data_is_free(self._memory, origin)
+            return run_spec(self._memory, origin, request, suffix), serves
+
+        return await self._store(request.service, derive, detach=request.detach)
+
+    async def create_for_copy(self, request: CopyRequest) -> Service:
+        """Store a run whose container has a replica's volumes, and is not started."""
+        await self._operations.barrier.wait()
+        view = self._memory
+        if node := node_of_replica(view, self._origin(request.service), request):
+            # An older agent would let a copy outlast its task.
+            await require_new_nodes(self._ask, [node], Capability.VOLUME_FILES)
+
+        def derive(origin: Service, suffix: str) -> tuple[ServiceSpec, bool]:
+            node = node_of_replica(view, origin, request)
+            return copy_spec(view, origin, request.slot, node, suffix), True
+
+        return await self._store(request.service, derive, detach=False)
+
+    def _origin(self, name: str) -> Service:
+        if not name:
             raise InvalidArgument("Service: name a service of the app", field="Service")
+        [origin] = named_services(self._memory, self._app, [name]).values()
+        return origin
+
+    async def _store(self, name: str, derive: _Derive, *, detach: bool) -> Service:
         view, sealer = self._memory, self._operations.sealer
         identity = ServiceID(self._operations.ids.new())
 
         def decide() -> tuple[Group, Service]:
-            [origin] = named_services(view, self._app, [request.service]).values()
-            if serves := is_server(origin, request):
-                check_data_is_free(view, origin)
-            spec, now = (
-                run_spec(view, origin, request, identity[-_SUFFIX_LENGTH:]),
-                self._clock.now(),
-            )
+            origin, now = self._origin(name), self._clock.now()
+            spec, serves = derive(origin, identity[-_SUFFIX_LENGTH:])
             login = seal_registry_auth(sealer, identity, registry_auth_of(sealer, origin), spec)
             service = replace(new_service(view, spec, identity, now), registry_auth=login)
             record = OneOff(
@@ -74,8 +100,8 @@ class Runs:
                 created_at=now,
                 updated_at=now,
                 origin=origin.id,
-                until=None if request.detach else now + LEASE,
-                may_start=request.detach,
+                until=None if detach else now + LEASE,
+                may_start=detach,
                 is_server=serves,
             )
             changes = (Create(service), insert(record))

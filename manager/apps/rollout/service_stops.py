@@ -80,8 +80,8 @@ def _is_paused_for_nothing(view: View, service: Service) -> bool:
 def _check_no_server_run(view: View, service: Service) -> None:
     if run := server_run(view, service):
         raise FailedPrecondition(
-            f"the one-off task {run} runs the program of {short_name(service.spec)} on the same"
-            " data: end that `shoal run` first"
+            f"the one-off task {run} uses the data of {short_name(service.spec)}: wait for"
+            " that `shoal cp`, or end that `shoal run` first"
         )
 
 
@@ -92,12 +92,15 @@ def has_stopped(view: View, task: Task) -> bool:
 
 
 def server_run(view: View, service: Service) -> str:
-    """Return the name of a run that has the service's own program on its data, or ""."""
+    """Return the name of a run that copies the service's data or has its program on it."""
     for record in view.all_keyed(OneOff):
         if record.origin != service.id or not record.is_server:
             continue
         identity = ServiceID(record.id.partition("/")[2])
-        if not record.has_task and (run := view.service(identity)) is not None:
+        run = view.service(identity)
+        if run is None and not record.may_start:  # no process is left to wait for
+            continue
+        if run is not None and not record.has_task:
             return run.spec.name
         for task in view.tasks_of_service(identity):
             if not task.ended and (task.wanted or not unreachable(view, task)):

@@ -42,15 +42,20 @@ async def _wake(client: Client, app: str, target: Target) -> None:
         raise FailedPrecondition(": ".join((verdict.summary, *causes)))
 
 
-async def service_replicas(client: Client, name: str) -> list[Replica]:
-    """Return the tasks of one service, of which at least one is live. Wake it if it sleeps."""
+async def awake_replicas(client: Client, name: str) -> tuple[Target, list[Replica]]:
+    """Return one service and its tasks. Wake it if it sleeps."""
     target = await find_target(client, name)
     if len(target.services) > 1:
         choices = ", ".join(f"{name.rstrip('/')}/{service.name}" for service in target.services)
         raise InvalidArgument(f"specify which service: {choices}")
     if target.services and target.services[0].state == "asleep":
         await _wake(client, name.partition("/")[0], target)
-    replicas = await Follower().ask(list_replicas, client, target)
+    return target, await Follower().ask(list_replicas, client, target)
+
+
+async def service_replicas(client: Client, name: str) -> list[Replica]:
+    """Return the tasks of one service, of which at least one is live. Wake it if it sleeps."""
+    _, replicas = await awake_replicas(client, name)
     if not any(replica.is_live for replica in replicas):
         raise FailedPrecondition(
             f"no task of {name} is running: see shoal ps --all {shlex.quote(name)}"

@@ -3,19 +3,18 @@
 import argparse
 import asyncio
 import shlex
-import shutil
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from collections.abc import AsyncIterator
+from contextlib import aclosing, suppress
 from typing import Any
 
 from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.run_events import until_created
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.apps.terminal import add_process_arguments, choose_tty, copy_streams, variables
 from shoal.cli.client.api import Client
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.subcommands import set_action
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.app_lifecycle import RunEvent, RunRequest
 from shoal.model.api.shoal_routes import APP_RUN, APP_RUN_START
@@ -28,8 +27,6 @@ from shoal.model.errors import (
 )
 from shoal.model.stored_causes import Why, parse_cause
 
-_QUIET_SECONDS = 3.0
-"""A start that takes longer says what it is waiting for."""
 _NO_DETACH_KEYS = {"detachKeys": "ctrl-@,ctrl-^,ctrl-_,ctrl-@"}
 """Nobody types these. Docker's default would hold back Ctrl-P, which shells use."""
 
@@ -52,7 +49,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:
-    app, service = await find_service(client, arguments, arguments.target)
+    try:
+        app, service = await find_service(client, arguments, arguments.target)
+    except NotFound:
+        from shoal.cli.apps.undeployed_service import explain_if_undeployed  # it loads YAML
+
+        await explain_if_undeployed(client, arguments)
+        raise
     request = RunRequest(
         service=service.name,
         command=tuple(arguments.program),
@@ -68,7 +71,7 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
         # No timeout: a pager that does not read blocks this process, for any time.
         aclosing(json_lines(chunks, RunEvent, silence=None)) as events,
     ):
-        event = await _until_created(events)
+        event = await until_created(events, "the command was not run")
         path = f"/containers/{event.container_id}"
         query = dict.fromkeys(("stream", "stdin", "stdout", "stderr"), "1")
         async with (
@@ -106,38 +109,6 @@ def _entrypoint(text: str | None) -> tuple[str, ...]:
         return () if text is None else tuple(shlex.split(text)) or ("",)
     except ValueError as error:
         raise InvalidArgument(f"--entrypoint: {str(error).lower()}") from error
-
-
-async def _until_created(events: AsyncIterator[RunEvent]) -> RunEvent:
-    """Return the first event that has a container."""
-    quiet_until = monotonic() + _QUIET_SECONDS
-    with _status_line() as show:
-        async for event in events:
-            if event.error:
-                raise FailedPrecondition(f"the task cannot start: {event.error}")
-            if event.container_id:
-                return event
-            if monotonic() > quiet_until:
-                show(f"{event.node}: {event.message}" if event.node else event.message)
-    raise Unavailable("lost the connection to the manager; the command was not run")
-
-
-@contextmanager
-def _status_line() -> Iterator[Callable[[str], None]]:
-    """Show one changing line on a terminal, and erase it. A pipe gets only the output."""
-    is_shown = False
-
-    def show(text: str) -> None:
-        nonlocal is_shown
-        if sys.stderr.isatty():
-            is_shown, width = True, shutil.get_terminal_size().columns - 1
-            print(f"\r\x1b[K{printable(text)[:width]}", end="", file=sys.stderr, flush=True)
-
-    try:
-        yield show
-    finally:
-        if is_shown:
-            show("")
 
 
 async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:

@@ -74,6 +74,8 @@ class Replica(Struct, frozen=True, kw_only=True):
     since: datetime
     error: str
     is_wanted: bool
+    slot: int = 0
+    node_id: str = ""
 
     @override
     def __str__(self) -> str:
@@ -266,6 +268,8 @@ async def list_replicas(client: Client, target: Target) -> list[Replica]:
             since=task.status.timestamp,
             error=task.status.err,
             is_wanted=task.desired_state not in _UNWANTED,
+            slot=task.slot,
+            node_id=task.node_id,
         )
         for task in tasks
     ]

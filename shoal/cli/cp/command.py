@@ -9,11 +9,11 @@ import stat
 import sys
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.display import say
-from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.apps.targets import Replica, qualified_service, target_name
 from shoal.cli.apps.terminal import read_input
 from shoal.cli.client.api import Client
@@ -21,6 +21,7 @@ from shoal.cli.client.follower import on_interrupt
 from shoal.cli.cp.local_links import local_destination
 from shoal.cli.cp.packing import pack
 from shoal.cli.cp.paths import Destination, Place, source_name
+from shoal.cli.cp.replica_files import ServiceFiles, service_files
 from shoal.cli.cp.task_files import TaskFiles
 from shoal.cli.cp.unpacking import unpack
 from shoal.cli.subcommands import set_action
@@ -78,14 +79,14 @@ def _check_sides(arguments: argparse.Namespace) -> None:
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     source, destination = arguments.source, arguments.destination
     name = await qualified_service(client, arguments, source.service or destination.service)
-    replicas = await service_replicas(client, name)
+    service = await service_files(client, name)
     with on_interrupt("Interrupted. The copy may be incomplete."):
         if destination.service:
-            return await _upload_to_all(client, replicas, arguments)
-        replica = best_replica(replicas)
-        if any(other.is_live and other.name != replica.name for other in replicas):
+            return await _upload_to_all(service, arguments)
+        replica, *others = await service.replicas_to_read()
+        if any(other.name != replica.name for other in others):
             say(f"{name} has several replicas, whose files may differ. Reading {replica.name}.")
-        await _download(TaskFiles(client, replica.container_id), replica, arguments)
+        await service.reach(replica, partial(_download, arguments), reads=source.path)
     return 0
 
 
@@ -93,14 +94,8 @@ def _skip(path: str) -> None:
     say(f"warning: {path} is not copied: it is a socket, a device or a named pipe")
 
 
-async def _upload_to_all(
-    client: Client, replicas: list[Replica], arguments: argparse.Namespace
-) -> int:
-    wanted = [
-        replica for replica in replicas if replica.is_wanted and replica.state != "complete"
-    ]
-    if not wanted:
-        raise FailedPrecondition(f"{best_replica(replicas)} is stopping")
+async def _upload_to_all(service: ServiceFiles, arguments: argparse.Namespace) -> int:
+    wanted = await service.replicas()
     if arguments.source.path == _STREAM and len(wanted) > 1:
         raise InvalidArgument(
             f"standard input can go to only one replica: name it, such as {wanted[0].name}"
@@ -108,7 +103,7 @@ async def _upload_to_all(
     local, missed = _local_source(arguments), []
     for replica in wanted:
         try:
-            await _upload(client, replica, local, arguments)
+            await service.reach(replica, partial(_upload, arguments, local))
         except ClusterError as error:
             say(f"shoal: cannot copy to {replica}: {error}")
             missed.append(replica.name)
@@ -136,11 +131,8 @@ def _local_source(arguments: argparse.Namespace) -> _Source | None:
 
 
 async def _upload(
-    client: Client, replica: Replica, local: _Source | None, arguments: argparse.Namespace
+    arguments: argparse.Namespace, local: _Source | None, files: TaskFiles, replica: Replica
 ) -> None:
-    if not replica.is_live:
-        raise FailedPrecondition(f"its task is {replica.state}")
-    files = TaskFiles(client, replica.container_id)
     destination = await files.resolve(arguments.destination.path)
     if local:
         place = destination.place_of(arguments.source.path, is_directory=local.is_directory)
@@ -157,6 +149,7 @@ async def _upload(
         for name, missed in (await files.missed_below(place.path)).items():
             if await asyncio.to_thread(os.path.lexists, posixpath.join(local.path, name)):
                 say(f"warning: {missed}")
+    files.has_begun = not local  # standard input can be read only once
     if not await files.write(place.directory, _archive(local, place.name)):
         say(
             f"warning: {replica.host} runs Shoal before 0.6, so the copied files belong to the"
@@ -176,7 +169,7 @@ async def _archive(local: _Source | None, name: str) -> AsyncIterator[bytes]:
         raise InvalidArgument("standard input is empty: - reads a tar archive")
 
 
-async def _download(files: TaskFiles, replica: Replica, arguments: argparse.Namespace) -> None:
+async def _download(arguments: argparse.Namespace, files: TaskFiles, replica: Replica) -> None:
     source, written = arguments.source.path, arguments.destination.path
     name = source_name(source)
     if arguments.follow_link or not name or source.endswith("/"):

@@ -3,7 +3,7 @@
 import base64
 import posixpath
 from collections.abc import AsyncIterable, AsyncIterator
-from contextlib import AbstractAsyncContextManager
+from contextlib import asynccontextmanager
 from pathlib import PurePosixPath
 
 import msgspec
@@ -15,6 +15,9 @@ from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
 
 _OF_THE_KERNEL = {"/dev": "tmpfs", "/proc": "proc", "/sys": "sysfs"}
+TEMPORARY = "temporary"
+"""The type of a volume that only the task of a copy has."""
+_MISSED = (*_OF_THE_KERNEL.values(), TEMPORARY)
 
 
 class _Stat(msgspec.Struct, frozen=True, rename="camel"):
@@ -25,10 +28,16 @@ class _Stat(msgspec.Struct, frozen=True, rename="camel"):
 class _Mount(msgspec.Struct, frozen=True, rename="pascal"):
     type: str
     destination: str
+    name: str = ""
+
+
+class _Requested(msgspec.Struct, frozen=True, rename="pascal"):
+    source: str = ""
 
 
 class _HostConfig(msgspec.Struct, frozen=True, rename="pascal"):
     tmpfs: dict[str, str] | None = None
+    mounts: list[_Requested] | None = None
 
 
 class _Container(msgspec.Struct, frozen=True, rename="pascal"):
@@ -37,15 +46,25 @@ class _Container(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class TaskFiles:
-    """Reads and writes archives, and resolves paths as the container does."""
+    """Reads and writes archives, and resolves paths as the container does.
+
+    Attributes:
+        has_begun: a part of an archive was passed on, so the copy cannot begin again.
+    """
+
+    _misses_new_volumes = False
 
     def __init__(self, client: Client, container: str) -> None:
         self._client, self._container = client, container
+        self.has_begun = False
         self._archive = ARCHIVE_GET.path(id=container)
         self._stats: dict[str, _Stat | None] = {}
 
-    def read(self, path: str) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        return self._client.stream("GET", self._archive, query={"path": path})
+    @asynccontextmanager
+    async def read(self, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        async with self._client.stream("GET", self._archive, query={"path": path}) as chunks:
+            self.has_begun = True
+            yield chunks
 
     async def write(self, directory: str, archive: AsyncIterable[bytes]) -> bool:
         """Return whether existing files have kept their owners, which needs Shoal 0.6."""
@@ -94,7 +113,11 @@ class TaskFiles:
         """Return the types of the mounts by resolved path: `/var/run` is often a symlink."""
         shown = await self._client.get(CONTAINER_INSPECT.path(id=self._container), _Container)
         declared = dict.fromkeys(shown.host_config.tmpfs or (), "tmpfs")
-        declared |= {mount.destination: mount.type for mount in shown.mounts}
+        named = {mount.source for mount in shown.host_config.mounts or ()}
+        for mount in shown.mounts:
+            is_new = mount.type == "volume" and mount.name not in named
+            is_missed = is_new and self._misses_new_volumes
+            declared[mount.destination] = TEMPORARY if is_missed else mount.type
         mounts = dict(_OF_THE_KERNEL)
         for point, kind in declared.items():
             # A volume itself is not asked: its file server may be down.
@@ -103,11 +126,16 @@ class TaskFiles:
             mounts[Place(found.path, name).path if is_complete else point] = kind
         return mounts
 
-    async def mount_type(self, path: str) -> str:
-        """Return the type of a resolved path's mount, or "". Refuse one that a copy misses."""
+    async def _innermost_mount(self, path: str) -> tuple[str, str]:
+        """Return the point and the type of a resolved path's mount; empty if it has none."""
         mounts = await self._mounts()
         point = max(filter(PurePosixPath(path).is_relative_to, mounts), key=len, default="")
-        if (kind := mounts.get(point, "")) in _OF_THE_KERNEL.values():
+        return point, mounts.get(point, "")
+
+    async def mount_type(self, path: str) -> str:
+        """Return the type of a resolved path's mount, or "". Refuse one that a copy misses."""
+        point, kind = await self._innermost_mount(path)
+        if kind in _MISSED:
             raise FailedPrecondition(
                 f"{_unreachable(point, kind)}: use another path, or `shoal exec` with cat"
                 " or tar"
@@ -119,7 +147,7 @@ class TaskFiles:
         return {
             posixpath.relpath(point, path): _unreachable(point, kind)
             for point, kind in (await self._mounts()).items()
-            if kind in _OF_THE_KERNEL.values() and PurePosixPath(point).is_relative_to(path)
+            if kind in _MISSED and PurePosixPath(point).is_relative_to(path)
         }
 
 

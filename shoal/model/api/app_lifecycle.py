@@ -6,6 +6,7 @@
     POST /shoal/v1/apps/APP/scale          ScaleRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/runs           RunRequest -> lines of RunEvent
     POST /shoal/v1/apps/APP/runs/ID/start  starts a run whose client has attached
+    POST /shoal/v1/apps/APP/copies         CopyRequest -> lines of RunEvent
 
 The first four end with a verdict, and continue if the client disconnects. A stopped service has
 the state `stopped`, or `stopping` while a task still runs.
@@ -66,6 +67,20 @@ class RunRequest(FullJSON, frozen=True, kw_only=True):
     tty: bool = False
     no_volumes: bool = False
     detach: bool = False
+
+
+class CopyRequest(FullJSON, frozen=True, kw_only=True):
+    """Creates a one-off task with a replica's volumes, for the archive routes of its container.
+
+    The task is not started, and is removed when the client disconnects.
+
+    Attributes:
+        slot: the replica's number; for a global service, give the ID of its `node` instead.
+    """
+
+    service: str = ""
+    slot: int = 0
+    node: str = ""
 
 
 class RunEvent(FullJSON, frozen=True, kw_only=True):

@@ -63,6 +63,10 @@ APP_RUN_START = Route(
     "POST", "/shoal/v1/apps/{app}/runs/{id}/start", DEPLOYER, feature="lifecycle"
 )
 """Start a one-off task."""
+APP_COPY = Route(
+    "POST", "/shoal/v1/apps/{app}/copies", DEPLOYER, stream=True, feature="lifecycle"
+)
+"""Create a container for copying files to or from a service's volumes."""
 FILES_UPLOAD = Route(
     "POST", "/shoal/v1/files", DEPLOYER, audit="files upload", scope=Scope.HANDLER
 )

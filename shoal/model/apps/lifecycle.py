@@ -33,7 +33,8 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
         until: the end of the lease, which the client's manager renews; None without a client.
         has_task: its only task was created.
         may_start: the client has attached to the container, or there is no client.
-        is_server: it runs the service's own program on the service's data.
+        is_server: it runs the service's own program on the service's data, or is for a copy.
+            The service is not started meanwhile.
     """
 
     table = "one-off"

@@ -24,6 +24,7 @@ async def create(port, name, **container):
         ("scale", {"Replicas": {"admin": 2}}),
         ("runs", {"Service": "admin", "Command": ["id"], "Detach": True}),
         ("runs", {"Service": "admin", "Command": ["id"], "Detach": True, "NoVolumes": True}),
+        ("copies", {"Service": "admin", "Slot": 1}),
     ],
 )
 async def test_deployer_cannot_touch_a_privileged_service(port, action, body):

@@ -11,7 +11,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from shoal.cli.cp import command
+from shoal.cli.apps.targets import Target
+from shoal.cli.cp import command, replica_files
 from shoal.cli.cp.packing import pack
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
@@ -57,7 +58,7 @@ def copy(tmp_path, monkeypatch, capsys):
     """Return a function that runs the command, and returns its status and its messages."""
 
     async def replicas(client, name):
-        return [REPLICA]
+        return Target([SimpleNamespace(name="web")]), [REPLICA]
 
     async def run(*words):
         command.add_arguments(parser := argparse.ArgumentParser())
@@ -70,7 +71,7 @@ def copy(tmp_path, monkeypatch, capsys):
 
     write_files(tmp_path, {"app/cache/page": "page", "logo": "logo"})
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(command, "service_replicas", replicas)
+    monkeypatch.setattr(replica_files, "awake_replicas", replicas)
     return run
 
 
