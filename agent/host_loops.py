@@ -14,6 +14,7 @@ from agent.cluster.hung_manager import watch_manager
 from agent.disk.damage_review import DamageReview
 from agent.disk.disk_watch import DiskWatch
 from agent.engine.container_shares import watch_container_shares
+from agent.engine.mounted_sockets import renew_mounted_sockets
 from agent.engine.unwatched_containers import report_unwatched
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_app_images import OldAppImages
@@ -58,6 +59,17 @@ def host_loops(parts: AgentParts) -> list[Loop]:
                 report_unwatched,
                 engine.registry,
                 engine.runtime,
+                HostProblems(engine.run_directory),
+            ),
+        ),
+        Loop(
+            "mounted sockets",
+            partial(
+                renew_mounted_sockets,
+                engine.registry,
+                (parts.config.socket, parts.config.read_only_socket),
+                parts.sockets.are_open,
+                engine.plugins.children,
                 HostProblems(engine.run_directory),
             ),
         ),

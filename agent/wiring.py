@@ -339,6 +339,7 @@ async def open_sockets(parts: AgentParts, stack: AsyncExitStack) -> None:
         await sockets.open(config.read_only_socket, socket_group("shoal-read"))
     )
     await server.serve_socket(await sockets.open(config.socket, socket_group("shoal")))
+    sockets.are_open.set()
     await sockets.close_unused()
 
 

@@ -13,6 +13,7 @@ LOOPS = {
     "state files": "StateFiles.run",
     "shares": "watch_container_shares.<locals>.used",
     "unwatched containers": "report_unwatched _problems",
+    "mounted sockets": "renew_mounted_sockets",
     "damaged files": "DamageReview.run DamageReview.review",
     "network": "HostNetwork._watch HostNetwork.repair UserlandProxy.run",
     "peer probe": "PeerProbe.run PathQuality.measure",

@@ -342,7 +342,9 @@ class BundlePreparer:
 def _mount_root(container: Container, layers: Sequence[Path]) -> Path:
     """Mount the rootfs and create WORKDIR, which `docker cp` may need pre-start."""
     if layers and container.record.has_dockerenv:
-        layers = with_init_layer(container.directory / ROOT, layers)
+        record = container.record
+        mounted = {mount.destination for mount in (*record.mounts, *record.files)}
+        layers = with_init_layer(container.directory / ROOT, layers, mounted)
     root = rootfs.mount(container.directory / ROOT, layers)
     if container.record.config.working_dir:
         rootfs.create_workdir(root, container.record.config.working_dir)

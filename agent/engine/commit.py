@@ -53,6 +53,7 @@ class Committer:
             config=image_defaults.fill_missing(config, record.config),
             tag=request.tag,
             base=record.image_id,
+            container=(record.id, record.config),
             author=request.author,
             comment=request.comment,
             created_by=" ".join(image_defaults.as_list(record.config.cmd) or ()),

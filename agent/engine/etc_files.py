@@ -6,8 +6,8 @@ from agent.network.desired_state import RESOLVER
 from shoal.model.container import HostConfig
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
-_LOCALHOST = """127.0.0.1\tlocalhost
-::1\tlocalhost ip6-localhost ip6-loopback
+_LOCALHOST = "127.0.0.1\tlocalhost\n"
+_IPV6_NAMES = """::1\tlocalhost ip6-localhost ip6-loopback
 fe00::\tip6-localnet
 ff00::\tip6-mcastprefix
 ff02::1\tip6-allnodes
@@ -23,12 +23,15 @@ def hosts(
     gateway: str,
     extra: Iterable[str],
     linked: Iterable[tuple[str, str]] = (),
+    *,
+    ipv6: bool = True,
 ) -> str:
     """Return /etc/hosts: localhost, `--add-host` entries, links, and the container itself.
 
-    `addresses` are the container's own, on all its networks, IPv4 and IPv6.
+    `addresses` are the container's own, on all its networks, IPv4 and IPv6. `ipv6` is false
+    if not even its loopback interface has IPv6.
     """
-    lines = _LOCALHOST
+    lines = _LOCALHOST + (_IPV6_NAMES if ipv6 else "")
     for entry in extra:
         host, target = extra_host(entry)
         lines += f"{gateway if target == HOST_GATEWAY else target}\t{host}\n"

@@ -15,6 +15,7 @@ from agent.engine import etc_files
 from agent.engine.container import Container
 from agent.engine.records import Record
 from agent.network.desired_state import Endpoint
+from agent.network.sysctls import has_ipv6
 from shoal.model.container import HostConfig
 from shoal.model.formats.text_encoding import decode_text
 
@@ -99,7 +100,13 @@ def _hosts(record: Record, endpoint: Endpoint | None, linked: LinkedHosts) -> st
         endpoint.default_interface.gateway if endpoint else "",
         host.extra_hosts or (),
         linked,
+        ipv6=_has_ipv6_loopback(host),
     )
+
+
+def _has_ipv6_loopback(host: HostConfig) -> bool:
+    switches = (f"net.ipv6.conf.{name}.disable_ipv6" for name in ("all", "lo"))
+    return has_ipv6() and all(host.sysctls.get(name, "0").strip() == "0" for name in switches)
 
 
 def _resolv_conf(host: HostConfig, endpoint: Endpoint | None) -> str:

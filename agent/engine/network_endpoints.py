@@ -29,6 +29,7 @@ from agent.engine.networks.endpoint_settings import (
     needs_gateway,
     requested_addresses,
     sysctls,
+    usable_addresses,
     with_container_settings,
 )
 from agent.engine.networks.links import Links
@@ -341,11 +342,12 @@ class NetworkEndpoints:
             if joined.network != BRIDGE and self._networks.get(joined.network) is None:
                 raise NotFound(f"network {joined.name} not found")
             user_network = self._networks.get(joined.network)
-            check_own_subnets(settings, user_network.spec if user_network is not None else None)
-            options = user_network.spec.options if user_network is not None else {}
+            spec = user_network.spec if user_network is not None else None
+            check_own_subnets(settings, spec)
+            options = spec.options if spec is not None else {}
             attachment = Attachment(
                 network=joined.network,
-                addresses=requested_addresses(settings),
+                addresses=usable_addresses(settings, spec),
                 mac=settings.mac_address,
                 link_local=link_local,
                 interface=settings.driver_opts.get(INTERFACE, ""),

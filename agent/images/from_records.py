@@ -28,6 +28,8 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
         created=document.created,
         author=document.author or "",
         comment=document.comment or "",
+        container=document.committed[0],
+        container_config=document.committed[1],
         layers=document.rootfs.diff_ids or (),
         layer_sizes=tuple(sizes),
         history=document.history or (),

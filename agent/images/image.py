@@ -85,10 +85,19 @@ class ImageDocument(msgspec.Struct, frozen=True, kw_only=True):
     created: str | None = None
     author: str | None = None
     comment: str | None = None
+    container: Any = None
+    container_config: Any = None
     config: ImageConfig | None = None
     rootfs: RootFS = RootFS()
     history: tuple[HistoryEntry, ...] | None = None
     interface: Any = None
+
+    @property
+    def committed(self) -> tuple[str, Mapping[str, Any]]:
+        """The id and configuration of its container. Other tools' values may have any type."""
+        if isinstance(self.container, str) and isinstance(self.container_config, dict):
+            return self.container, self.container_config
+        return "", {}
 
     @property
     def platform(self) -> Platform:
@@ -121,6 +130,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
         built_at: when a build step last produced it on this host, RFC 3339.
+        container, container_config: of the container that it was committed from, if any.
         parent: id of the image that it was built from, if built on this host.
         stages: ids of the images of other build stages that it used.
         is_cache: it was created for a build and never had a name.
@@ -153,6 +163,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     size: int = 0
     tagged_at: str = ""
     built_at: str = ""
+    container: str = ""
+    container_config: Mapping[str, Any] = {}
     parent: str = ""
     stages: tuple[str, ...] = ()
     is_cache: bool = False

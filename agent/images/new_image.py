@@ -38,6 +38,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
         base: id of the base image; empty: none.
         platform: used only if there is no base.
         step: for builds: the configuration with the step's command.
+        container: for a commit: the container's id and configuration.
         cache_key: for builds: the digest of the step's inputs.
         created: RFC 3339; empty: now.
         is_cache: the image is only build cache and has no name.
@@ -51,6 +52,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     comment: str = ""
     created_by: str = ""
     step: Mapping[str, Any] | None = None
+    container: tuple[str, ContainerConfig] | None = None
     cache_key: str = ""
     created: str = ""
     is_cache: bool = False
@@ -200,6 +202,7 @@ def compose_config(
         "created": now,
         "config": image_config(draft.config),
         **({"container_config": draft.step} if draft.step is not None else {}),
+        **_committed_container(draft),
         "rootfs": {
             "type": "layers",
             "diff_ids": [*(rootfs.get("diff_ids") or ()), *diff_ids],
@@ -209,6 +212,15 @@ def compose_config(
             *({key: value for key, value in each.items() if value} for each in (*parts, step)),
         ],
     }
+
+
+def _committed_container(draft: Draft) -> dict[str, Any]:
+    if draft.container is None:
+        return {}
+    identity, config = draft.container
+    # A password that the commit has overwritten must not stay in the image.
+    config = msgspec.structs.replace(config, env=draft.config.env)
+    return {"container": identity, "container_config": msgspec.to_builtins(config)}
 
 
 def image_config(config: ContainerConfig) -> dict[str, Any]:

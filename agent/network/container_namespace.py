@@ -38,9 +38,6 @@ class ContainerNamespaces:
         with new_namespace() as descriptor:
             self._held[container] = descriptor
             container_channel = Channel()
-            with contextlib.suppress(FileNotFoundError):  # the kernel has no IPv6
-                # No automatic addresses; loopback keeps ::1.
-                write_sysctl(f"{_IPV6}/default/disable_ipv6", "1")
         try:
             container_channel.apply([link_requests.set_link("lo", _LOOPBACK)])
         except BaseException:
@@ -108,13 +105,7 @@ def add_interfaces(
                 raise
             # the kernel has not yet deleted the link of the address's previous owner
             host_channel.apply([link_requests.delete_link(each.link), *new])
-    with_ipv6 = [
-        interface.name
-        for interface in interfaces
-        if interface.ipv6 or any(":" in a for a in interface.link_local)
-    ]
-    if with_ipv6:
-        _enable_ipv6(netns, with_ipv6)
+    _switch_ipv6(netns, interfaces)
     for each in interfaces:
         if not each.link:
             _announce_addresses(netns, each)
@@ -125,6 +116,19 @@ def add_interfaces(
         _configure(container_channel, interface)
     _finish_activation(container_channel, [interface.name for interface in interfaces])
     _finish_activation(host_channel, [*ports, *(port.bridge for port in ports.values())])
+
+
+def prefer_ipv4_loopback(container_channel: Channel, interfaces: Sequence[Interface]) -> None:
+    """Make glibc resolve `localhost` to 127.0.0.1 first, if only the gateway network has IPv6.
+
+    Under Docker such a container has no IPv6 address, so glibc leaves out ::1. Here it needs
+    one for published ports. glibc sorts a deprecated address last (RFC 6724, rule 3), and that
+    address still works.
+    """
+    if {interface.network for interface in interfaces if interface.ipv6} == {GWBRIDGE}:
+        container_channel.apply(
+            [route_requests.new_address(_LOOPBACK, "::1/128", deprecated=True)]
+        )
 
 
 def _finish_activation(channel: Channel, links: Sequence[str]) -> None:
@@ -216,10 +220,18 @@ def set_default_routes(container_channel: Channel, interface: Interface) -> None
     )
 
 
-def _enable_ipv6(netns: int, interfaces: Sequence[str]) -> None:
-    """Turn on IPv6 without automatic addresses (link-local, or from routers)."""
+def _switch_ipv6(netns: int, interfaces: Sequence[Interface]) -> None:
+    """Turn IPv6 off, or on without automatic addresses (link-local, or from routers).
+
+    As in Docker, it stays on for loopback and for the container's own links, such as a VPN's.
+    """
     with in_namespace(netns):
-        for name in interfaces:
+        for interface in interfaces:
+            name = interface.name
+            if not (interface.ipv6 or any(":" in a for a in interface.link_local)):
+                with contextlib.suppress(FileNotFoundError):  # no IPv6 in the kernel or MTU
+                    write_sysctl(f"{_IPV6}/{name}/disable_ipv6", "1")
+                continue
             for setting, value in (("addr_gen_mode", "1"), ("accept_ra", "0")):
                 write_sysctl(f"{_IPV6}/{name}/{setting}", value)
             write_sysctl(f"{_IPV6}/{name}/disable_ipv6", "0")

@@ -20,6 +20,7 @@ from agent.network.container_links import ContainerLinks
 from agent.network.container_namespace import (
     ContainerNamespaces,
     open_namespace,
+    prefer_ipv4_loopback,
     set_default_routes,
 )
 from agent.network.desired_state import (
@@ -494,6 +495,7 @@ class NetworkReconciler:
         with contextlib.closing(container_channel):
             if endpoint.interfaces:
                 self._add_interfaces(container_channel, descriptor, endpoint.interfaces)
+                prefer_ipv4_loopback(container_channel, endpoint.interfaces)
 
     def _add_interfaces(
         self, container_channel: Channel, descriptor: int, interfaces: Sequence[Interface]

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import stat
 from pathlib import Path
 
 from shoal.common.linux import libc
@@ -43,6 +44,26 @@ def make_read_only(mountpoint: Path) -> None:
 def mount_in_container(source: Path, pid: int, destination: Path) -> None:
     """Bind-mount `source` into a running container; the caller stays in its namespace."""
     clone = libc.clone_mount(source)
+    _enter_mounts_of(pid)
+    libc.attach_mount(clone, destination, follow_symlinks=True)
+
+
+def replace_deleted_socket(source: Path, pid: int, target: Path, *, read_only: bool) -> None:
+    """Like `mount_in_container`, but unmount first: a deleted file is no mount point."""
+    clone = libc.clone_mount(source)
+    _enter_mounts_of(pid)
+    os.chdir(target.parent)  # the container may rename directories, but not a mount point
+    name = Path(target.name)
+    found = name.lstat()
+    if not stat.S_ISSOCK(found.st_mode) or found.st_nlink:
+        raise OSError(errno.EBUSY, "something else is mounted there", str(target))
+    libc.detach_mount(name)
+    libc.attach_mount(clone, name, follow_symlinks=False)
+    make_private(name)
+    if read_only:
+        make_read_only(name)
+
+
+def _enter_mounts_of(pid: int) -> None:
     with open(f"/proc/{pid}/ns/mnt") as namespace:
         libc.setns(namespace.fileno(), libc.CLONE_NEWNS)
-    libc.attach_mount(clone, destination, follow_symlinks=True)

@@ -16,7 +16,7 @@ import structlog
 
 from agent.plugins import mount_program
 from agent.plugins.client import LONG_SECONDS, InvalidAnswer, one_line
-from agent.plugins.mount_program import Bind, DetachDead, Fill, Request, Subpath
+from agent.plugins.mount_program import Bind, DetachDead, Fill, RenewSocket, Request, Subpath
 from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.child_processes import child_process
@@ -81,6 +81,12 @@ class MountChildren(TaskOwner):
                 "failed to remove dead mounts", at=directory, reason=failure or "it hangs"
             )
         return await asyncio.to_thread(mounted) != before
+
+    async def renew_socket(self, request: RenewSocket) -> str:
+        """Replace a container's mount of a deleted socket; return the error, or ""."""
+        key, command = f"sockets of {request.pid}", _command(request)
+        failure = await self._run_within(key, command, LONG_SECONDS)
+        return "it timed out" if failure is None else one_line(failure)
 
     async def unbind(self, target: str) -> None:
         """Undo a `bind` in a child process, since the unmount may wait for a server."""

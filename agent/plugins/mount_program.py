@@ -64,7 +64,16 @@ class DetachDead(msgspec.Struct, frozen=True, tag=True):
     target: str
 
 
-Request = Bind | Subpath | Fill | DetachDead
+class RenewSocket(msgspec.Struct, frozen=True, tag=True):
+    """Mount `socket` instead of the deleted one at `target` in the container of `pid`."""
+
+    socket: str
+    pid: int
+    target: str
+    read_only: bool
+
+
+Request = Bind | Subpath | Fill | DetachDead | RenewSocket
 
 
 def _bind(request: Bind) -> None:
@@ -120,6 +129,8 @@ def _carry_out(request: Request) -> None:
             image_content.fill(volume, Path(root), destination, target, Path(marker))
         case DetachDead():
             _detach_dead(target)
+        case RenewSocket(socket, pid, _, read_only):
+            mount_calls.replace_deleted_socket(Path(socket), pid, target, read_only=read_only)
 
 
 def _main() -> None:

@@ -242,7 +242,7 @@ def _inspected(image: Image, version: Version) -> dict[str, Any]:
     if version < (1, 50):  # older clients need the fields of a container's config
         shape["Config"] = msgspec.to_builtins(config_of_image(image))
     if version < (1, 45):
-        shape |= {"Container": "", "ContainerConfig": {}}
+        shape |= {"Container": image.container, "ContainerConfig": image.container_config}
     if version < (1, 44):
         shape |= {"VirtualSize": image.size, "Created": image.created or _NEVER}
     return shape

@@ -5,6 +5,7 @@ new socket file, those containers would keep a dead one. So the host process kee
 listening socket open and the next agent takes it over; requests wait in the meantime.
 """
 
+import asyncio
 import os
 import socket
 from collections.abc import Mapping
@@ -37,11 +38,15 @@ class ListeningSockets:
         keeper: the host process; None if the agent runs alone, then its sockets close with it.
         kept_descriptors: the descriptors that the host process kept, by name; only listening
             sockets are used.
+
+    Attributes:
+        are_open: set once all sockets of the API listen.
     """
 
     def __init__(
         self, keeper: DescriptorKeeper | None, kept_descriptors: Mapping[str, int]
     ) -> None:
+        self.are_open = asyncio.Event()
         self._keeper = keeper
         self._kept = {
             name: socket.socket(fileno=descriptor)

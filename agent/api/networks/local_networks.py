@@ -164,6 +164,8 @@ def _user_network_json(network: UserNetwork) -> Json:
         if auxiliary.get(pool.subnet):
             shown["AuxiliaryAddresses"] = auxiliary[pool.subnet]
         pools.append(shown)
+    if not spec.enable_ipv6:  # Docker shows the subnets that it does not use
+        pools += (msgspec.to_builtins(pool) for pool in spec.ipam.config if ":" in pool.subnet)
     if spec.config_only:
         pools = [msgspec.to_builtins(config) for config in spec.ipam.config]
     return _network_json(

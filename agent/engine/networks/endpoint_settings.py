@@ -6,7 +6,7 @@ combined with other networks; addresses and aliases are for user-defined network
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from ipaddress import IPv6Address, ip_address
+from ipaddress import IPv6Address, ip_address, ip_network
 
 from msgspec.structs import replace
 
@@ -242,6 +242,25 @@ def requested_addresses(settings: EndpointSettings) -> tuple[str, ...]:
     requested = settings.ipam_config or EndpointIPAMConfig()
     return tuple(
         address for address in (requested.ipv4_address, requested.ipv6_address) if address
+    )
+
+
+def usable_addresses(
+    settings: EndpointSettings, network: NetworkSpec | None
+) -> tuple[str, ...]:
+    """Return the requested addresses, except one in the IPv6 subnet of a network without IPv6.
+
+    Docker accepts that one, and does not assign it.
+    """
+    unused = [
+        ip_network(config.subnet)
+        for config in (network.ipam.config if network and not network.enable_ipv6 else ())
+        if ":" in config.subnet
+    ]
+    return tuple(
+        address
+        for address in requested_addresses(settings)
+        if not any(ip_address(address) in subnet for subnet in unused)
     )
 
 

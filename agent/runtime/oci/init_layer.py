@@ -6,7 +6,7 @@ Blocking.
 
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 
@@ -15,18 +15,22 @@ def path_in(directory: Path) -> Path:
     return directory / "init"
 
 
-def with_init_layer(directory: Path, layers: Sequence[Path]) -> Sequence[Path]:
-    """Return an image's layers below the init layer, which is made in `directory` if needed."""
+def with_init_layer(
+    directory: Path, layers: Sequence[Path], mounted: Container[str]
+) -> Sequence[Path]:
+    """Return an image's layers below the init layer, which is made in `directory` if needed.
+
+    It leaves out a path that is `mounted`, where the runtime may need another kind of file.
+    """
     layer = path_in(directory)
     marker = layer / ".dockerenv"
     if not os.path.lexists(marker):  # it comes last
         layer.mkdir(parents=True, exist_ok=True)
-        _make_mtab(layer / "etc", _etc_of(layers))
-        descriptor = os.open(marker, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o755)
-        try:
-            os.fchmod(descriptor, 0o755)  # whatever the umask is
-        finally:
-            os.close(descriptor)
+        if "/etc/mtab" not in mounted:
+            _make_mtab(layer / "etc", _etc_of(layers))
+        if "/.dockerenv" not in mounted:
+            marker.touch(0o755)
+            marker.chmod(0o755)  # whatever the umask is
     return (layer, *layers)
 
 
