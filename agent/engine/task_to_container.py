@@ -13,7 +13,12 @@ from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
-from shoal.model.endpoint_options import INTERFACE_NAME, LINK_LOCAL_IPS, option_of
+from shoal.model.endpoint_options import (
+    DEFAULT_ROUTE,
+    INTERFACE_NAME,
+    LINK_LOCAL_IPS,
+    option_of,
+)
 from shoal.model.formats.addresses import with_link_local_prefix
 from shoal.model.host_paths import API_SOCKET_LABEL, API_SOCKETS, bind_source
 from shoal.model.ids import ServiceID
@@ -90,6 +95,7 @@ def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
                     )
                 ),
                 interface=name or next(free),
+                is_default_route=option_of(network.driver_opts, DEFAULT_ROUTE) == "true",
             )
             for network, name in zip(task.networks, chosen, strict=True)
         ),

@@ -107,6 +107,8 @@ class AttachedEndpoints:
                 endpoint = replace(endpoint, interfaces=others)
             else:
                 interface = replace(interface, gateways=())
+            if attachment.network == GWBRIDGE:
+                interface = self._beside_lans(endpoint, interface)
         else:
             activated = self._cluster_networks.activate(NetworkID(attachment.network))
             seed = f"{container}/{attachment.network}"
@@ -122,12 +124,24 @@ class AttachedEndpoints:
             interface = replace(
                 interface, beside=self._cluster_networks.other_subnets(interface)
             )
+            if attachment.is_default_route and not _has_routers(endpoint):
+                routers = self._cluster_networks.routers(interface)
+                interface = replace(interface, routers=routers)
         interface = replace(
             interface, link_local=attachment.link_local, sysctls=attachment.sysctls
         )
         interfaces = (*endpoint.interfaces, interface)
         self._endpoints[container] = replace(endpoint, interfaces=interfaces)
         return activated
+
+    def _beside_lans(self, endpoint: Endpoint, gateway: Interface) -> Interface:
+        """Keep replies on the gateway network, also those to a macvlan network's subnet."""
+        lans = {network.id for network in self._cluster_networks.macvlan_ipvlan()}
+        return replace(
+            gateway,
+            routes_replies=any(other.network in lans for other in endpoint.interfaces),
+            only_replies=_has_routers(endpoint),
+        )
 
     def add_port(self, container: str, binding: PortBinding) -> None:
         """Record a port that is reserved for the container."""
@@ -192,6 +206,10 @@ class AttachedEndpoints:
         while (link := self._names.link(number)) in used:
             number += 1
         return link
+
+
+def _has_routers(endpoint: Endpoint) -> bool:
+    return any(interface.routers for interface in endpoint.interfaces)
 
 
 def _takes_default_route(endpoint: Endpoint, priority: int) -> bool:

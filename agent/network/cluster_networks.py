@@ -170,6 +170,15 @@ class ActiveClusterNetworks:
         families = {subnet.version for subnet in own}
         return tuple(str(s) for s in subnets if s not in own and s.version in families)
 
+    def routers(self, interface: Interface) -> tuple[str, ...]:
+        """Return the gateways for an interface on a macvlan or ipvlan network, else none."""
+        active = self._active[NetworkID(interface.network)]
+        if active.macvlan_ipvlan is None or active.network.internal:
+            return ()
+        own = {ip_interface(address).network for address in interface.addresses}
+        pools = active.network.subnets
+        return tuple(p.gateway for p in pools if p.gateway and ip_network(p.subnet) in own)
+
     def own_virtual_ips(self, interface: Interface) -> tuple[str, ...]:
         """Return the virtual IPs for a task's interface, if it is its service's single task."""
         assigned, network = self._assigned, NetworkID(interface.network)

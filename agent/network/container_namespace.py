@@ -159,7 +159,7 @@ def _configure(container_channel: Channel, interface: Interface) -> None:
         # On a parent link addresses come first, so that the kernel announces them.
         *([up, *add] if interface.link else [*add, up]),
         *(route_requests.new_link_route(index, subnet) for subnet in interface.beside),
-        *(route_requests.default_route(index, gateway) for gateway in interface.gateways),
+        *_default_routes(index, interface),
     ]
     # The kernel deletes a namespace in the background, without an event. Until then a macvlan
     # or ipvlan device of the container's last run has the same addresses.
@@ -173,6 +173,14 @@ def _configure(container_channel: Channel, interface: Interface) -> None:
         else:
             return
     container_channel.apply(requests)
+
+
+def _default_routes(index: int, interface: Interface) -> Iterator[Request]:
+    for gateway in interface.routers or (() if interface.only_replies else interface.gateways):
+        yield route_requests.default_route(index, gateway)
+    for gateway in interface.gateways if interface.routes_replies else ():
+        source = interface.ipv6 if ":" in gateway else interface.ipv4
+        yield from route_requests.reply_route(index, gateway, source)
 
 
 def _replaced_addresses(index: int, interface: Interface) -> Iterator[Request]:

@@ -67,6 +67,7 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
         interface: its name in the container; "" is the next free `eth0`, `eth1`, ...
         prefix: replaces `eth` in that name.
         priority: the network with the highest one gets the default route; on a tie, the first.
+        is_default_route: use the gateway of this macvlan or ipvlan cluster network.
         sysctls: settings of the interface, such as `net.ipv4.conf.IFNAME.forwarding=1`.
         service: the task's service, to skip the gateway network if it publishes no port and all
             other networks are internal. "": never skip.
@@ -86,6 +87,7 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     service: ServiceID = ServiceID("")
     preferred: tuple[str, ...] = ()
     ipv6: bool = True
+    is_default_route: bool = False
 
 
 class Interface(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,6 +105,11 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
         beside: other subnets of the network, whose containers are on the same link.
         virtual_ips: with prefix length. Inside the container, each takes the place of the
             address of its IP version.
+        routers: the gateways of a macvlan or ipvlan cluster network that has the default
+            routes. Published ports and the ingress still use the interface with `gateways`.
+        routes_replies: packets from its addresses use its `gateways`, whatever other routes
+            the container has.
+        only_replies: its `gateways` get no other packets: another interface has `routers`.
     """
 
     network: str
@@ -116,6 +123,9 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
     sysctls: tuple[str, ...] = ()
     beside: tuple[str, ...] = ()
     virtual_ips: tuple[str, ...] = ()
+    routers: tuple[str, ...] = ()
+    routes_replies: bool = False
+    only_replies: bool = False
 
     @property
     def replaced(self) -> Mapping[str, str]:

@@ -11,6 +11,7 @@ import os
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from yarl import URL
@@ -24,10 +25,13 @@ from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.defaults import ingress_ports, protocol_of
+from shoal.model.formats.addresses import network_of
+from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import TaskState
+from shoal.model.validate.macvlan_ipvlan import parent_of
 
 _MAX_HOSTS = 10
 _MAX_ADDRESSES = 10
@@ -50,12 +54,16 @@ ProbeService = Callable[[Service], Awaitable[list[Probe]]]
 
 
 class ProbeTarget(NamedTuple):
-    """A port on a node: probed with an HTTP request if it has a URL, else by connecting."""
+    """A port on a node: probed with an HTTP request if it has a URL, else by connecting.
+
+    `if_silent` explains a timeout that does not show that the service is broken.
+    """
 
     host: str
     ip: str
     port: int
     url: str = ""
+    if_silent: str = ""
 
 
 async def probe_service(view: View, clock: Clock, service: Service) -> list[Probe]:
@@ -118,7 +126,23 @@ def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
             ports = (*ingress_ports(service.endpoint.ports), *host_ports.get(node.id, ()))
             numbers = sorted({port.published_port for port in ports if port.protocol == "tcp"})
             for number in numbers[:_MAX_ADDRESSES]:
-                yield ProbeTarget(node.hostname, node.addr, number)
+                yield ProbeTarget(
+                    node.hostname, node.addr, number, if_silent=_lost_reply(view, service, node)
+                )
+
+
+def _lost_reply(view: View, service: Service, node: Node) -> str:
+    """A task from before 0.6 answers its macvlan network's subnet over the wrong interface."""
+    attachments = service.spec.task_template.networks
+    for network in filter(None, (view.network(NetworkID(a.target)) for a in attachments)):
+        subnets = (network_of(pool.subnet) for pool in network.pools)
+        if parent_of(network.spec) and any(ip_address(node.addr) in s for s in subnets):
+            return (
+                f"no response. Clients on {network.name} reach the service at its own IP"
+                " address there. They reach its published ports only if its task has started"
+                f" on Shoal 0.6 or later: `docker service update --force {service.spec.name}`"
+            )
+    return ""
 
 
 async def probe(target: ProbeTarget) -> Probe:
@@ -130,6 +154,8 @@ async def probe(target: ProbeTarget) -> Probe:
         detail = os.strerror(error.errno).lower() if error.errno else "connection closed"
     except (OSError, EOFError, asyncio.LimitOverrunError) as error:
         outcome, detail = ProbeOutcome.UNREACHABLE, failure_reason(error)
+        if target.if_silent and isinstance(error, TimeoutError):
+            outcome, detail = ProbeOutcome.DOUBTFUL, target.if_silent
     address = target.url or f"{target.port}/tcp"
     return Probe(address=address, host=target.host, outcome=outcome, detail=detail)
 

@@ -25,6 +25,7 @@ _UNLISTED = {
     *("shoal.service", "shoal.change-id", "shoal.build-group"),
     *("shoal.shared", "shoal.revision", "shoal.copied", "shoal.problem"),
     *endpoint_options.OPTIONS,
+    endpoint_options.DEFAULT_ROUTE,
 }
 
 

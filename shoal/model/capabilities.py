@@ -56,6 +56,7 @@ class Capability(Enum):
     APP_LIFECYCLE = "0.6", "Docker's lifecycle for the containers of an app"
     DOCKERENV = "0.6", "the label shoal.dockerenv"
     VOLUME_FILES = "0.6", "a copy without a running task"
+    LAN_ROUTES = "0.6", "the default route of a macvlan or ipvlan network"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

@@ -21,6 +21,8 @@ MAC_ADDRESS = "shoal.mac_address"
 INTERFACE_NAME = "shoal.interface_name"
 LINK_LOCAL_IPS = "shoal.link_local_ips"
 OPTIONS = (IPV4_ADDRESS, IPV6_ADDRESS, MAC_ADDRESS, INTERFACE_NAME, LINK_LOCAL_IPS)
+DEFAULT_ROUTE = "shoal.default_route"
+"""`true`: the default route goes through this macvlan or ipvlan network, not the node."""
 _MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 _INTERFACE = re.compile(r"\w[\w.-]{0,14}", re.ASCII)
 
@@ -28,6 +30,10 @@ _INTERFACE = re.compile(r"\w[\w.-]{0,14}", re.ASCII)
 @lru_cache(maxsize=4096)
 def parse_option(name: str, text: str) -> str:
     """Normalize an option's value. Raises `ValueError` with a hint."""
+    if name == DEFAULT_ROUTE:
+        if text.lower() not in ("true", "false"):
+            raise ValueError(f"expected true or false, not {text!r}")
+        return text.lower()
     if name == MAC_ADDRESS:
         mac = text.lower().replace("-", ":")
         if not _MAC.fullmatch(mac) or mac == "00:00:00:00:00:00":
@@ -63,7 +69,7 @@ def _parse_address(text: str, kind: str) -> str:
 
 
 def option_of(options: Mapping[str, str], name: str) -> str:
-    """Return the value of one of `OPTIONS`; empty if absent or invalid."""
+    """Return the value of one of these options; empty if absent or invalid."""
     try:
         return parse_option(name, options[name]) if name in options else ""
     except ValueError:
@@ -108,6 +114,14 @@ def has_fixed_address(spec: ServiceSpec) -> bool:
         for attachment in spec.task_template.networks
         if attachment.driver_opts
         for name in (IPV4_ADDRESS, IPV6_ADDRESS, MAC_ADDRESS)
+    )
+
+
+def has_lan_route(spec: ServiceSpec) -> bool:
+    """Whether the service asks for the default route of one of its networks."""
+    return any(
+        option_of(attachment.driver_opts, DEFAULT_ROUTE) == "true"
+        for attachment in spec.task_template.networks
     )
 
 

@@ -18,6 +18,7 @@ from agent.network.netlink.rtnetlink_format import (
     NEWADDR,
     NEWNEIGH,
     NEWROUTE,
+    NEWRULE,
     PERMANENT,
     ROUTE,
     SELF,
@@ -30,6 +31,9 @@ from agent.network.netlink.rtnetlink_format import (
 _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, _ONLINK = 4, 0, 1, 4
 _NO_DETECTION = 0x2
 _LOCAL_TABLE, _HOST_SCOPE, _LOCAL = 255, 254, 2
+_REPLY_TABLE, _TO_TABLE, _BEFORE_MAIN = 229, 1, 32765
+_REPLY_METRIC = 2048
+"""A kernel without policy routing has one table, whose default route must stay first."""
 _FOREVER = 0xFFFFFFFF
 
 
@@ -70,6 +74,23 @@ def default_route(index: int, gateway: str, mtu: int = 0) -> Request:
     if mtu:
         body += nested(8, u32(2, mtu))
     return Request(f"add default route by {gateway}", NEWROUTE, CREATE | REPLACE, body)
+
+
+def reply_route(index: int, gateway: str, source: str) -> tuple[Request, Request]:
+    """Send all packets from an address through a gateway, by a rule and a table of its own.
+
+    A kernel without policy routing keeps using the main table.
+    """
+    family, packed = packed_address(source)
+    route = ROUTE.pack(family, 0, 0, 0, _REPLY_TABLE, _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, 0)
+    route += u32(4, index) + attribute(5, packed_address(gateway)[1]) + u32(6, _REPLY_METRIC)
+    rule = ROUTE.pack(family, 0, len(packed) * 8, 0, _REPLY_TABLE, 0, 0, _TO_TABLE, 0)
+    rule += attribute(2, packed) + u32(6, _BEFORE_MAIN)
+    harmless = (errno.EEXIST, errno.EOPNOTSUPP, errno.EAFNOSUPPORT)
+    return (
+        Request(f"add route for replies by {gateway}", NEWROUTE, CREATE | REPLACE, route),
+        Request(f"add rule for replies from {source}", NEWRULE, CREATE, rule, harmless),
+    )
 
 
 def new_route(index: int, subnet: str, via: str, source: str) -> Request:

@@ -18,6 +18,7 @@ from manager.apps.files.stored_project import read_project
 from manager.apps.files.value_masks import ValueMasks, with_references
 from manager.apps.intents.edit import edit_intent
 from manager.apps.intents.kinds import Edit
+from manager.apps.networks.completion import with_networking
 from manager.apps.plan.preview import difference, text_difference
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.specs.service_specs import named
@@ -194,6 +195,7 @@ class Editor:
         variables, applied = self._settings.variables, self._settings.applied
         with masking_errors(variables.stored, applied.values):
             files, reader = read_project(project, variables, applied, self._stored)
+        files = replace(files, app=with_networking(self._view, files.app))
         return _Reading(project, files, reader.interpolator.unset)
 
     def _sources(self, edited: _Reading) -> dict[str, ServiceSource]:

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from shoal.model.api.apps import DeployRequest
 from shoal.model.errors import InvalidArgument
+from shoal.model.run_options import AddressPort
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ConfigReference, ReferenceFile, SecretReference
 
 
@@ -99,6 +100,27 @@ def config_references(files: Iterable[MountedFile]) -> tuple[ConfigReference, ..
     )
 
 
+Port = PortConfig | AddressPort
+
+
+class PortRange(msgspec.Struct, frozen=True):
+    """The host ports of which one is published, as in `8083-9000:443`.
+
+    Attributes:
+        port: stands for the range in the spec, until `manager.apps.networks` has chosen.
+        of_ingress: the numbers that the ingress takes over.
+    """
+
+    port: Port
+    first: int
+    last: int
+    of_ingress: frozenset[int] = frozenset()
+
+    @property
+    def numbers(self) -> range:
+        return range(self.first, self.last + 1)
+
+
 class AppService(msgspec.Struct, frozen=True, kw_only=True):
     """A service of an app.
 
@@ -110,6 +132,8 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
         domain_ports: the ports that the Compose file offers for a domain that names none. None
             if the service does not come from a file.
         awaits_build: its image is not built yet, so `spec` has the one that runs.
+        links: the keys of the services in `links`.
+        gateway_priorities: the `gw_priority` by network name.
     """
 
     spec: ServiceSpec
@@ -120,6 +144,9 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[MountedFile, ...] = ()
     domain_ports: frozenset[int] | None = None
     awaits_build: bool = False
+    port_ranges: tuple[PortRange, ...] = ()
+    links: tuple[str, ...] = ()
+    gateway_priorities: Mapping[str, int] = msgspec.field(default_factory=dict)
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):

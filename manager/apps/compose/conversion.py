@@ -15,7 +15,13 @@ from manager.apps.compose.element import MAX_REFUSALS, Element, Findings, TooMan
 from manager.apps.compose.host_binds import required_paths
 from manager.apps.compose.member_group import note_unfit_member
 from manager.apps.compose.mounts import volume_options
-from manager.apps.compose.networks import DEFAULT, further_names, network_spec
+from manager.apps.compose.networks import (
+    DEFAULT,
+    further_names,
+    gateway_priorities,
+    linked_services,
+    network_spec,
+)
 from manager.apps.compose.project_binds import bound_device, writable_paths
 from manager.apps.compose.secrets_and_configs import payload_specs
 from manager.apps.compose.service import (
@@ -128,21 +134,19 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             binds=converted.binds,
             files=converted.files,
             domain_ports=converted.domain_ports,
+            port_ranges=converted.port_ranges,
+            links=linked_services(service),
+            gateway_priorities=gateway_priorities(document, service),
         )
         configs.update({config.name: config for config in converted.configs})
         if converted.network is not None:
             networks[converted.network.name] = converted.network
     check_owners(document, services)
     check_sleepers(document, services)
-    used = {
-        attachment.target
-        for member in services.values()
-        for attachment in member.spec.task_template.networks
-    }
     return AppSpec(
         name=document.app,
         services=services,
-        networks=tuple(networks[name] for name in sorted(used & networks.keys())),
+        networks=_used_networks(networks, services),
         secrets=secrets,
         configs=tuple(configs.values()),
         external_volumes=external_volumes,
@@ -153,6 +157,17 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         },
         notices=findings.merged_notices(),
     )
+
+
+def _used_networks(
+    networks: Mapping[str, NetworkSpec], services: Mapping[str, AppService]
+) -> tuple[NetworkSpec, ...]:
+    used = {
+        attachment.target
+        for service in services.values()
+        for attachment in service.spec.task_template.networks
+    }
+    return tuple(networks[name] for name in sorted(used & networks.keys()))
 
 
 def _external_volumes(document: Document) -> frozenset[str]:

@@ -3,7 +3,11 @@
 from manager.apps.compose.document import is_external
 from manager.apps.compose.element import Element
 from shoal.model import endpoint_options
-from shoal.model.endpoint_options import IPV6_ADDRESS, LINK_LOCAL_IPS, MAC_ADDRESS
+from shoal.model.endpoint_options import (
+    IPV6_ADDRESS,
+    LINK_LOCAL_IPS,
+    MAC_ADDRESS,
+)
 from shoal.model.spec.network import ENABLE_IPV6, TRUE
 
 
@@ -29,13 +33,15 @@ def attachment_options(given: Element, network: Element, mac: Element | None) ->
             options[name] = endpoint_options.parse_option(name, text)
         except ValueError as error:
             element.refuse(str(error))
-    if LINK_LOCAL_IPS in options and network["driver"].text() not in ("macvlan", "ipvlan"):
+    is_on_link = network["driver"].text() in ("macvlan", "ipvlan")
+    if LINK_LOCAL_IPS in options and not is_on_link:
         given["link_local_ips"].notice(
             "on an overlay network, only containers on the same node reach these addresses"
         )
-    if given["gw_priority"].integer():
+    if given["gw_priority"].integer() and not (is_on_link or is_external(network)):
         given["gw_priority"].notice(
-            "has no effect: the default route of a task always goes through its node"
+            "counts only against macvlan and ipvlan networks: on all others, the default route"
+            " goes through the task's node"
         )
     return options
 

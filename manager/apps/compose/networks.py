@@ -41,7 +41,10 @@ def network_spec(document: Document, key: str) -> NetworkSpec | None:
         return None
     driver = declared["driver"].choice("overlay", BRIDGE, "macvlan", "ipvlan")
     if declared["enable_ipv4"].is_given and not declared["enable_ipv4"].flag():
-        declared["enable_ipv4"].refuse("networks always have IPv4: use enable_ipv6 beside it")
+        declared["enable_ipv4"].refuse(
+            "a network of the cluster always has IPv4: remove this key, and keep enable_ipv6:"
+            " true to give the containers both kinds of address"
+        )
     spec = NetworkSpec(
         name=name,
         labels=document.labels(declared["labels"]),
@@ -124,6 +127,20 @@ def attachments_of(
                 NetworkAttachmentConfig(target=target, aliases=aliases, driver_opts=options)
             )
     return tuple(found)
+
+
+def gateway_priorities(document: Document, service: Element) -> dict[str, int]:
+    """Return a service's `gw_priority` by network name."""
+    return {
+        document.name_of("networks", key): priority
+        for key, given in service["networks"].entries().items()
+        if (priority := given["gw_priority"].integer())
+    }
+
+
+def linked_services(service: Element) -> tuple[str, ...]:
+    keys = (link.text().partition(":")[0] for link in service["links"].items())
+    return tuple(dict.fromkeys(keys))
 
 
 def _in_order(document: Document, networks: Element) -> list[tuple[str, Element]]:

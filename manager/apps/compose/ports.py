@@ -10,7 +10,9 @@ from ipaddress import ip_address
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import Port, PortRange
 from manager.apps.compose.element import Element
+from manager.apps.compose.port_numbers import LAST_PORT, UsedPorts, with_number
 from shoal.model.compose.domain_key import (
     BOTH_KEYS_DIFFER,
     DOMAIN_KEY,
@@ -33,7 +35,6 @@ from shoal.model.shoal_labels import DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig
 
 MAX_PORTS = 2000
-_LAST_PORT = 65535
 _HTTP, _HTTPS = 80, 443
 _PROTOCOLS = ("tcp", "udp", "sctp")
 
@@ -48,6 +49,7 @@ class Ports(msgspec.Struct):
     public: list[PortConfig] = []
     of_addresses: list[AddressPort] = []
     of_ingress: dict[tuple[str, int], int] = {}
+    ranges: list[PortRange] = []
 
     def __len__(self) -> int:
         return len(self.public) + len(self.of_addresses)
@@ -60,40 +62,72 @@ def ports_of(service: Element, default_address: str) -> Ports:
         given.notice("not applied: with network_mode: host, the program opens the host's ports")
         return found
     has_domain = any(_domains(service).texts())
+    entries: list[PortRange] = []
     for item in given.items():
-        _add_port(found, item, default_address, has_domain=has_domain)
-        if len(found) > MAX_PORTS:
-            given.refuse(f"at most {MAX_PORTS} can be published: use network_mode: host")
+        entries += _entries(found, item, default_address, has_domain=has_domain)
+        if len(entries) > MAX_PORTS:
+            given.refuse(
+                f"at most {MAX_PORTS} can be published: replace ports and networks with"
+                " network_mode: host, so that the program opens the host's ports"
+            )
+            given.settle()
             return Ports()
-    # `0.0.0.0:80:80` and `[::]:80:80` are one port here.
+    used = UsedPorts(entry.port for entry in entries if len(entry.numbers) == 1)
+    seen = set[PortRange]()  # `0.0.0.0:80:80` and `[::]:80:80` are one port here
+    for entry in entries:
+        port = entry.port
+        if entry in seen:
+            continue
+        if len(entry.numbers) > 1:
+            seen.add(entry)
+            for number in entry.of_ingress:
+                used.add_number(port.protocol, number)
+            if free := used.first_free(port.protocol, entry.numbers):
+                port = with_number(port, free)
+                used.add([port])
+                found.ranges.append(replace(entry, port=port))
+        if isinstance(port, AddressPort):
+            found.of_addresses.append(port)
+        else:
+            found.public.append(port)
     found.public = sorted(dict.fromkeys(found.public), key=lambda port: port.published_port)
     return found
 
 
-def _add_port(found: Ports, item: Element, default_address: str, *, has_domain: bool) -> None:
+def _entries(
+    found: Ports, item: Element, default_address: str, *, has_domain: bool
+) -> list[PortRange]:
+    """Return an item's port with its host ports, unless the ingress takes them over."""
     protocol = item["protocol"].choice(*_PROTOCOLS) or "tcp"
     mode = item["mode"].choice("ingress", "host") or "ingress"
     name, target = item["name"].text(), item["target"].integer() or 0
     address = _address(item["host_ip"], default_address)
     if item["app_protocol"].text():
         item["app_protocol"].notice("only a hint: the port passes on any protocol unchanged")
-    if not 0 < target <= _LAST_PORT:
-        item["target"].refuse(f"give the container's port, from 1 to {_LAST_PORT}")
-    for published in _port_range(item["published"], item["published"].text() or "0"):
-        if has_domain and (protocol, published) in INGRESS_PORTS:
-            found.of_ingress.setdefault((protocol, published), target)
-        elif address:
-            found.of_addresses.append(AddressPort(address, published, target, protocol))
-        else:
-            found.public.append(
-                PortConfig(
-                    name=name,
-                    protocol=protocol,
-                    target_port=target,
-                    published_port=published,
-                    publish_mode=mode,
-                )
-            )
+    if not 0 < target <= LAST_PORT:
+        item["target"].refuse(f"give the container's port, from 1 to {LAST_PORT}")
+    numbers = _port_range(item["published"], item["published"].text() or "0")
+    taken_over = sorted(
+        n for kind, n in INGRESS_PORTS if has_domain and kind == protocol and n in numbers
+    )
+    for number in taken_over:
+        found.of_ingress.setdefault((protocol, number), target)
+    first = next((number for number in numbers if number not in taken_over), None)
+    if first is None:
+        return []
+    port: Port = PortConfig(
+        name=name,
+        protocol=protocol,
+        target_port=target,
+        published_port=first,
+        publish_mode=mode,
+    )
+    if address:
+        port = AddressPort(address, first, target, protocol)
+    if first == 0:  # each number of `0-5` stays a port, since 0 already means any free one
+        rest = (number for number in numbers if number not in taken_over)
+        return [PortRange(with_number(port, n), n, n) for n in rest]
+    return [PortRange(port, numbers[0], numbers[-1], frozenset(taken_over))]
 
 
 def _address(given: Element, default: str) -> str:
@@ -109,11 +143,11 @@ def _address(given: Element, default: str) -> str:
 
 def _port_range(element: Element, text: str) -> range:
     start, dash, end = text.partition("-")
-    first = parse_integer_in_range(start, 0, _LAST_PORT)
-    last = parse_integer_in_range(end, first or 0, _LAST_PORT) if dash else first
+    first = parse_integer_in_range(start, 0, LAST_PORT)
+    last = parse_integer_in_range(end, first or 0, LAST_PORT) if dash else first
     if first is None or last is None:
         element.refuse(
-            f"expected a port up to {_LAST_PORT} or a range such as 80-89, not {text!r}"
+            f"expected a port up to {LAST_PORT} or a range such as 80-89, not {text!r}"
         )
         return range(0)
     return range(first, last + 1)

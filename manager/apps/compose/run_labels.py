@@ -48,7 +48,7 @@ def run_labels(
         *_block_io(service["blkio_config"]),
         *_devices(service),
         (service["security_opt"], "security-opt", join_values(security_options)),
-        (service["ports"], PUBLISH, join_values([_published(port) for port in ports])),
+        (service["ports"], PUBLISH, publish_value(ports)),
         (service["post_start"], POST_START, _hooks(service["post_start"])),
         (service["pre_stop"], PRE_STOP, _hooks(service["pre_stop"])),
     ):
@@ -157,6 +157,11 @@ def _requested(request: Element) -> tuple[Sequence[str], int]:
     if driver == "cdi":
         return ids, 0
     return [f"nvidia.com/gpu={device_id}" for device_id in ids], 0 if ids else count
+
+
+def publish_value(ports: Sequence[AddressPort]) -> str:
+    """Return the value of the label `shoal.run.publish`."""
+    return join_values([_published(port) for port in ports])
 
 
 def _published(port: AddressPort) -> str:

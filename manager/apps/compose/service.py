@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose import deploy_section
-from manager.apps.compose.app_spec import MountedFile, ProjectBind
+from manager.apps.compose.app_spec import MountedFile, PortRange, ProjectBind
 from manager.apps.compose.autoscaling import note_shared_data, scale_label
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
@@ -15,7 +15,7 @@ from manager.apps.compose.element import Element
 from manager.apps.compose.member_group import cluster_label
 from manager.apps.compose.mounts import mounts_of
 from manager.apps.compose.networks import attachments_of, binding_address, isolated_network
-from manager.apps.compose.ports import domain_ports, ingress_labels, ports_of
+from manager.apps.compose.ports import Ports, domain_ports, ingress_labels, ports_of
 from manager.apps.compose.release import release_labels
 from manager.apps.compose.run_labels import run_labels
 from manager.apps.compose.security_options import security_options
@@ -70,6 +70,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     binds: tuple[ProjectBind, ...]
     files: tuple[MountedFile, ...]
     domain_ports: frozenset[int]
+    port_ranges: tuple[PortRange, ...]
 
 
 def convert_service(
@@ -84,19 +85,8 @@ def convert_service(
     ports = ports_of(service, binding_address(document, service))
     isolated = isolated_network(document, service, name)
     privileges, other_options = security_options(document, service["security_opt"])
-    is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
     overlaps = service["x-shoal-overlap"].flag()
-    derived = {
-        **run_labels(service, ports.of_addresses, other_options),
-        **sidecar_labels(document, key),
-        ALIASES: ",".join(aliases),
-        OVERLAP: "true" if overlaps else "",
-        KEY_LABEL: service_key(key) if is_shortened else "",
-        **ingress_labels(service, ports),
-        SCALE_LABEL: scale_label(service),
-        CLUSTER_LABEL: cluster_label(service),
-        **release_labels(service),
-    }
+    derived = _derived_labels(document, key, aliases, ports, other_options)
     spec = ServiceSpec(
         name=name,
         labels={
@@ -133,7 +123,27 @@ def convert_service(
         tuple(mounts.binds),
         tuple(mounts.files),
         domain_ports(service, ports),
+        tuple(ports.ranges),
     )
+
+
+def _derived_labels(
+    document: Document, key: str, aliases: Sequence[str], ports: Ports, security: Sequence[str]
+) -> dict[str, str]:
+    """Return the labels for the keys that a spec has no field for; unused ones are empty."""
+    service, name = document.root["services"][key], service_name(document.app, key)
+    is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
+    return {
+        **run_labels(service, ports.of_addresses, security),
+        **sidecar_labels(document, key),
+        ALIASES: ",".join(aliases),
+        OVERLAP: "true" if service["x-shoal-overlap"].flag() else "",
+        KEY_LABEL: service_key(key) if is_shortened else "",
+        **ingress_labels(service, ports),
+        SCALE_LABEL: scale_label(service),
+        CLUSTER_LABEL: cluster_label(service),
+        **release_labels(service),
+    }
 
 
 def _note_deploy_section(deploy: Element, spec: ServiceSpec) -> None:

@@ -96,7 +96,8 @@ def _owner_key(document: Document, mode: Element) -> str:
         if name in ((own,) if (own := service["container_name"].text()) else generated):
             return key
     mode.refuse(
-        f"no service of the project has the container_name {name!r}: add that container to the"
-        " project as a service, and write service:NAME"
+        f"no service of the project has the container_name {name!r}, and services share"
+        " namespaces only within one app: move this service to the project of that container,"
+        " or that container to this project"
     )
     return ""

@@ -16,7 +16,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.capabilities import Capability, reported_capabilities
 from shoal.model.dockerenv import requested
-from shoal.model.endpoint_options import has_endpoint_options
+from shoal.model.endpoint_options import has_endpoint_options, has_lan_route
 from shoal.model.errors import ErrorCode, FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import REDIRECT_LABEL, TLS_PORT_LABEL
 from shoal.model.objects import Node
@@ -48,6 +48,7 @@ FEATURES = (
     Feature(Capability.AUTOSCALING, lambda spec: SCALE_LABEL in spec.labels),
     Feature(Capability.SIDECARS, is_sidecar),
     Feature(Capability.ENDPOINT_OPTIONS, has_endpoint_options),
+    Feature(Capability.LAN_ROUTES, has_lan_route),
     Feature(Capability.BIND_VOLUMES, has_bind_volume, needs_answer=True),
     Feature(Capability.IMAGE_MOUNTS, mounts_image),
     Feature(Capability.IMAGE_UPDATES, lambda spec: UPDATE_SCHEDULE in spec.labels),

@@ -15,6 +15,7 @@ from manager.apps.compose.app_spec import references_of
 from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.files.stored_project import read_project
 from manager.apps.files.uses import Uses
+from manager.apps.networks.completion import with_networking
 from manager.apps.records.service_source import Applied, ServiceSource
 from manager.apps.records.settings import (
     SECRET,
@@ -241,6 +242,7 @@ class Refresher:
         if project.written is None:
             raise InvalidArgument("the cluster does not have the Compose files: deploy again")
         files, reader = read_project(project.written, project.variables, applied, peers)
+        files = replace(files, app=with_networking(self._view, files.app))
         self._readings.append((key, (files, reader.interpolator.unset)))
         return self._readings[-1][1]
 

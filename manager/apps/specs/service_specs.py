@@ -1,6 +1,7 @@
 """Completes a project's service spec with values from the cluster. Pure."""
 
 from collections.abc import Iterable, Mapping
+from shlex import quote
 
 from msgspec.structs import replace
 
@@ -97,10 +98,10 @@ def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
     if name not in ids:
-        driver = " -d overlay" if kind == "network" else ""
-        raise InvalidArgument(
-            f"the cluster has no {kind} {name}; create it with `docker {kind} create{driver}`"
-        )
+        command = f"docker {kind} create"
+        if kind == "network":
+            command += f" -d overlay --attachable {quote(name)}"
+        raise InvalidArgument(f"the cluster has no {kind} {name}; create it with `{command}`")
     return ids[name]
 
 

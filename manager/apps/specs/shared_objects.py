@@ -6,18 +6,20 @@ app are used but never changed.
 
 from collections.abc import Iterable
 from datetime import datetime
+from shlex import quote
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from manager.control.lookup import visible_networks
-from manager.control.networks import canonical_network, check_subnets
+from manager.control.networks import canonical_network, check_subnets, in_use, users_of
 from manager.control.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.network import NetworkSpec, with_ipv6_option
@@ -51,11 +53,36 @@ def network_changes(
     if fixed := differing_fields(changed, spec):
         raise InvalidArgument(
             f"it exists with other settings ({', '.join(fixed)}), which cannot be changed;"
-            " give the network another name, or declare it as external"
+            f" {_replacement_advice(view, present, spec)}"
         )
     if present.spec == spec or app_of(present.spec.labels) != app_of(spec.labels):
         return ()
     return (Update(replace(present, spec=spec, updated_at=now)),)
+
+
+def _replacement_advice(view: View, present: Network, spec: NetworkSpec) -> str:
+    """Say how to get a network with other settings. Two networks cannot share a subnet."""
+    app, (services, tasks) = app_of(spec.labels), users_of(view, present)
+    if not in_use(view, present):
+        return f"run `docker network rm {present.name}`, and deploy again"
+    is_own = app_of(present.spec.labels) == app
+    overlaps = any(
+        network_of(config.subnet).overlaps(network_of(pool.subnet))
+        for config in spec.ipam.config
+        for pool in present.pools
+        if config.subnet
+    )
+    rename = f"give the network another name{' and subnet' * overlaps}"
+    if not is_own or tasks or any(app_of(other.spec.labels) != app for other in services):
+        return f"others use it too, so {rename}, or declare it as external"
+    advice = f"{rename}, as with `name: {present.name}-2`, which restarts its services"
+    if overlaps:
+        advice += (
+            f". To keep the subnet, run `shoal rm {quote(app)}` and deploy again. It keeps the"
+            " volumes, but deletes the app's history, the files in its containers, and anything"
+            " else that the command lists"
+        )
+    return advice
 
 
 def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tuple[Change, ...]:

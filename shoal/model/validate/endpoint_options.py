@@ -10,9 +10,10 @@ from shoal.model.validate.spec_errors import invalid
 def check_endpoint_options(spec: ServiceSpec) -> None:
     """Refuse invalid values, and a fixed address that several tasks would need at once."""
     interfaces = set()
+    known = {*endpoint_options.OPTIONS, endpoint_options.DEFAULT_ROUTE}
     for position, attachment in enumerate(spec.task_template.networks):
         path = f"TaskTemplate.Networks[{position}].DriverOpts"
-        for name in sorted(attachment.driver_opts.keys() & endpoint_options.OPTIONS):
+        for name in sorted(attachment.driver_opts.keys() & known):
             try:
                 value = endpoint_options.parse_option(name, attachment.driver_opts[name])
             except ValueError as error:

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from manager.apps.commands.editor import Editor
+from manager.apps.networks.completion import with_networking
 from manager.control.spec_defaults import canonical_service
 from manager.store.tables import tables_of
 from tests.builders import make_service
@@ -19,9 +20,8 @@ def test_sample_project_conversion_matches_expected_text(sample: Path) -> None:
 def test_editor_shows_stored_files_without_project_directory() -> None:
     for sample in SAMPLES:
         if not sample.with_suffix(".txt").read_text().startswith("refused"):
-            specs = (
-                canonical_service(service.spec) for service in app_of(sample).services.values()
-            )
+            app = with_networking(tables_of([]), app_of(sample))
+            specs = (canonical_service(service.spec) for service in app.services.values())
             services = [make_service(spec=spec) for spec in specs]
             source = Editor(tables_of([]), services, "app", loaded(sample).written).source()
             assert (source.name, source.notices) == (sample.name, ())

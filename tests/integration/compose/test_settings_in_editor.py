@@ -10,9 +10,12 @@ from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import stored_versions
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
+from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
-from tests.unit.manager.apps.app_cluster import APP
+from tests.unit.manager.apps.app_cluster import APP, project
+from tests.unit.manager.apps.canary_cluster import report_abilities
 
 SHOP = """\
 services:
@@ -112,3 +115,34 @@ async def test_refused_edit_shows_no_stored_value(app: SettingsApp):
         with pytest.raises(InvalidArgument, match=r"\$\{PASSWORD\}") as raised:
             await edit(app, "image: web:1", f"image: web:1\n    {key}: ${{PASSWORD}}")
         assert "hush" not in str(raised.value)
+
+
+BLOG_PORT = {"published": "8080", "target": 80}
+LAB = """\
+services:
+  dns: {image: "dns:1", ports: ["${PORT:-53}:53"], networks: [lan]}
+  web: {image: "web:1", ports: ["8081:81", "8080-8089:${PORT:-80}"]}
+  db: {image: "db:1", network_mode: bridge}
+  cli: {image: "cli:1", network_mode: bridge, links: [db]}
+networks:
+  lan:
+    driver: macvlan
+    driver_opts: {parent: eth0}
+    ipam: {config: [{subnet: 192.0.2.0/24, gateway: 192.0.2.1}]}
+"""
+
+
+@with_app
+async def test_edits_and_variables_keep_the_networking_of_a_deploy(app: SettingsApp):
+    def ports(name: str) -> list[tuple[int, int]]:
+        found = endpoint_of(app.cluster.service(name).spec).ports
+        return [(port.published_port, port.target_port) for port in found]
+
+    await report_abilities(app.cluster.manager, OWN_CAPABILITIES)
+    await app.cluster.deploy(project(a={"image": "a", "ports": [BLOG_PORT]}), "blog")
+    await app.deploy(LAB)
+    source = editor_of(app).source()
+    assert (source.text, source.notices) == (LAB, ())
+    await edit(app, "8081:81", "8081:82")
+    await app.set(PORT="54")
+    assert (ports("dns"), ports("web")) == ([], [(8081, 82), (8082, 54)])

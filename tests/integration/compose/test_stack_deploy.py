@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.networks.completion import with_networking
 from manager.apps.status.history import history
 from manager.control.networks import canonical_network
 from manager.control.service_networks import resolve_networks
@@ -79,11 +80,11 @@ def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
 async def test_converted_specs_match_docker_stack_deploy(file: Path, tmp_path: Path) -> None:
-    app = app_of(file)
     async with running_manager(timeout=60) as manager, control_loop(manager):
         await create_externals(manager)
         await stack_deploy(manager, file, tmp_path)
     memory = manager.memory
+    app = with_networking(memory, app_of(file))
     stored = {service.spec.name: service.spec for service in memory.services()}
     for service in app.services.values():
         ours, theirs = as_stored(manager, service.spec), stored.pop(service.spec.name)

@@ -42,7 +42,8 @@ def host_call_report(
     places = defaultdict[NodeID, list[Member]](list)
     for member in linked:
         group = grouping.by_service.get(member.name)
-        planned = {nodes[group]} if group in nodes and member.is_replaced else member.running
+        chosen = nodes.get(group) if group is not None and member.is_replaced else None
+        planned = {chosen} if chosen else member.running
         for node_id in sorted(planned):
             places[node_id].append(member)
     located = [(node, places[node.id]) for node in filter(None, map(view.node, places))]

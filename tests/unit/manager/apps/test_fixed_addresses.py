@@ -197,7 +197,7 @@ async def test_interface_settings_reach_the_container(cluster: AppCluster) -> No
     document["networks"]["lan"]["enable_ipv6"] = True
     document["networks"]["lan"]["ipam"]["config"].append({"subnet": "fd00:7::/64"})
     assert (await cluster.deploy(document)).succeeded
-    assert "gw_priority: has no effect" in cluster.notices
+    assert "gw_priority: counts only against macvlan" in cluster.notices
     task = running_task(cluster, "dns")
     assigned = AssignedTask(
         id=task.id,

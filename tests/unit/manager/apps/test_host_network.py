@@ -38,7 +38,7 @@ async def deploy_apart(shop: AppCluster, **services: dict[str, Any]) -> None:
 
 
 def warning(shop: AppCluster) -> str:
-    return "".join(line for line in shop.notices.splitlines() if line.startswith("warning"))
+    return "".join(re.findall(r"warning: .*localhost.*", shop.notices))
 
 
 @simulated

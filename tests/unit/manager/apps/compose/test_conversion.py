@@ -149,7 +149,7 @@ def test_longest_stop_time_includes_pre_stop_hooks() -> None:
             ".ports[0].host_ip: expected an IP",
         ),
         ({"ports": [{"target": 1, "hostip": "::1"}]}, ".ports[0].hostip: unknown key"),
-        ({"ports": [{"target": 1, "published": "1-2001"}]}, ".ports: at most 2000"),
+        ({"ports": [{"target": n} for n in range(1, 2002)]}, ".ports: at most 2000"),
         ({"post_start": [{"user": "a"}]}, ".post_start[0].command: is missing"),
         ({"runtime": "nvidia"}, ".runtime: GPUs need no runtime of their own here: use gpus"),
         ({"security_opt": ["label=type:x"]}, ".security_opt[0]: containers get no SELinux"),
@@ -174,7 +174,7 @@ def test_service_count_and_error_count_are_limited() -> None:
 
 
 def test_published_ports_per_app_are_limited() -> None:
-    service = {"image": "a", "ports": [{"target": 80, "published": "1-2000"}]}
+    service = {"image": "a", "ports": [{"target": n} for n in range(1, 2001)]}
     with pytest.raises(InvalidArgument, match="an app publishes at most 5000 ports"):
         convert("app", {"services": dict.fromkeys("abc", service)}, {}, {})
 

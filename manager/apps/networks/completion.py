@@ -1,0 +1,16 @@
+"""Completes the networks and ports of a converted project from the cluster's state. Pure.
+
+Each part decides from a service's stored spec whether it keeps what a release before 0.6 made
+of the same file, so that an unchanged project restarts nothing.
+"""
+
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.networks.bridge_links import with_bridge_links
+from manager.apps.networks.lan_routes import with_lan_routes
+from manager.apps.networks.port_ranges import with_chosen_ports
+from manager.view import View
+
+
+def with_networking(view: View, app: AppSpec) -> AppSpec:
+    """Return the app with links, default routes and published ports, and their notices."""
+    return with_chosen_ports(view, with_lan_routes(view, with_bridge_links(view, app)))
