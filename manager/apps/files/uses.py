@@ -54,6 +54,7 @@ class Uses(Struct, frozen=True, kw_only=True):
         in_labels: those in its labels, and in those of the objects that it uses.
         concealed: those that it names only in secrets and in the options of volume drivers.
         deploy_keys: the keys of its section `deploy`, with or without variables.
+        sets_replicas: it has `deploy.replicas` or `scale`.
     """
 
     environment: Mapping[str, Names] = field(default_factory=dict)
@@ -65,6 +66,7 @@ class Uses(Struct, frozen=True, kw_only=True):
     in_labels: Names = frozenset()
     concealed: Names = frozenset()
     deploy_keys: Names = frozenset()
+    sets_replicas: bool = False
     image: ImageKeys = ImageKeys()
 
     @property
@@ -202,6 +204,7 @@ class _Tracer(SettingsReader):
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
             deploy_keys=frozenset(service.get("deploy") or ()),
+            sets_replicas="scale" in service or "replicas" in (service.get("deploy") or ()),
             image=_image_keys(service),
         )
 

@@ -4,11 +4,20 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Restore, Scale
+from manager.apps.intents.kinds import (
+    ChangeDomains,
+    ChangeValues,
+    Deploy,
+    Edit,
+    Intent,
+    Restore,
+    Scale,
+)
 from manager.apps.intents.selection import for_running_release
 from manager.apps.render.domains import with_domains
 from manager.apps.render.rollbacks import revived_secret_notices
 from manager.apps.render.target import Target
+from manager.apps.render.unset_replicas import with_unset_replicas
 from manager.apps.render.values import with_values
 from manager.apps.specs.service_specs import has_open_replicas, named
 from manager.apps.specs.spec_entries import container_of, secret_ids
@@ -45,6 +54,8 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
         target = with_values(view, before, after, target)
         target = with_domains(view, after.settings.domains, target)
     target = _with_scale(view, after, target)
+    if isinstance(intent, Deploy | Edit):
+        target = with_unset_replicas(view, before, target)
     if isinstance(intent, ChangeValues | ChangeDomains):
         target = _without_unchanged(view, after, target)
     elif target.restores:
