@@ -18,6 +18,7 @@ from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.canaries import require_canaries
 from shoal.cli.apps.canary_flags import add_canary_arguments
+from shoal.cli.apps.compose_variables import ignored_variables
 from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.deploy_request import (
     check_file_support,
@@ -202,7 +203,10 @@ async def deploy_folder(
             noting_failure(client, app) if app and not options.dry_run else nullcontext()
         ):
             project = await (review or folder).load(client)
-            for warning in reversed(warning_notices(project.warnings)):
+            ignored = ignored_variables(
+                project.environment, removes_orphans=options.remove_orphans
+            )
+            for warning in reversed(warning_notices((*project.warnings, *ignored))):
                 at_end.callback(warn, warning)
             project = caller.adapt(await _prepared(project, client, options))
             project = await asyncio.to_thread(review.adapt, project) if review else project
