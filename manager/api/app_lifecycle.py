@@ -1,5 +1,6 @@
 """HTTP handlers that stop, start, restart and scale apps, and run their one-off tasks."""
 
+from collections.abc import Iterable
 from datetime import timedelta
 
 from aiohttp import web
@@ -7,6 +8,7 @@ from aiohttp import web
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
+from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
@@ -57,8 +59,9 @@ class LifecycleHandlers:
     async def restart(self, call: Call) -> web.StreamResponse:
         request = await call.body(LifecycleRequest)
         selection = await self._selection(call, request)
-        risks = await self._risks(call, request)
-        work = Start(self._operations, self._clock, *selection, restarts=True)
+        scope = await restart_scope(self._operations, call.parts["app"], request.services)
+        risks = await self._risks(call, request, scope.followers)
+        work = Start(self._operations, self._clock, *selection, restarts=True, scope=scope)
         return await _run(call, work, risks, request.confirmed)
 
     @handles(shoal_routes.APP_SCALE)
@@ -108,11 +111,14 @@ class LifecycleHandlers:
         await self._operations.barrier.wait()
         return call.parts["app"], request.services, timeout
 
-    async def _risks(self, call: Call, request: LifecycleRequest) -> tuple[RiskyChange, ...]:
+    async def _risks(
+        self, call: Call, request: LifecycleRequest, followers: Iterable[str] = ()
+    ) -> tuple[RiskyChange, ...]:
         """Return the risks that the request has not confirmed."""
         view, app = self._operations.memory, call.parts["app"]
-        services = named_services(view, app, request.services)
-        found = await restart_risks(view, services.values(), self._ask)
+        named = named_services(view, app, request.services).values()
+        others = filter(None, map(view.service_named, sorted(followers)))
+        found = await restart_risks(view, (*named, *others), self._ask)
         risks = identified(self._operations.sealer, app, found)
         return unconfirmed(view, risks, request.confirmed)
 

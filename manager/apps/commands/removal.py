@@ -1,12 +1,16 @@
 """Removes an app and its history. Volumes and their settings stay, unless the caller asks."""
 
 from collections.abc import Iterator
+from datetime import timedelta
 from functools import partial
 from shlex import quote
 
+import structlog
 from msgspec.structs import replace
 
 from manager.apps.commands import kept_settings
+from manager.apps.commands.stop import Stop
+from manager.apps.intents.selection import dependencies
 from manager.apps.records.git_deploys import removal_note
 from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import read_settings
@@ -17,6 +21,7 @@ from manager.apps.volumes.volume_removal import (
     VolumeNodes,
     keeping_anonymous_volumes,
 )
+from manager.capabilities import managers_have
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
@@ -29,10 +34,11 @@ from manager.store.keyed_changes import delete
 from manager.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
-from shoal.model.api.apps import AppRemoval
+from shoal.model.api.apps import AppRemoval, DeployEvent
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.dockerenv import AppDockerenv
@@ -45,6 +51,7 @@ from shoal.model.volume_backups import AppRestore
 STOP_SECONDS = 30.0
 """How long the request waits for tasks to stop."""
 _BATCH = 50
+_log = structlog.get_logger(__name__)
 
 _Shared = Network | Secret | Config
 
@@ -154,6 +161,10 @@ class AppRemover:
     async def remove(self) -> AppRemoval:
         """Remove the app, and return what was removed and what was kept."""
         removal, operations = await self.plan(), self._operations
+        if clients := self._clients():
+            stop = Stop(operations, self._clock, self._app, clients, timedelta())
+            await stop.run(self._log_failure)
+            removal = await self.plan()  # the stop may have taken minutes
         volumes = AppVolumes(self._memory, self._app)
         stop_times = [
             stop_time(self._memory, s.spec) for s in self._memory.services_of_app(self._app)
@@ -178,6 +189,26 @@ class AppRemover:
                 detail = ", ".join(removal.volumes)
                 await operations.writer.record("app", "remove volumes", self._app, detail)
         return replace(removal, is_stopping=not has_stopped)
+
+    def _clients(self) -> list[str]:
+        """Return the services to stop first, so that they still reach their dependencies.
+
+        A stop, unlike a deletion, leaves the order stored for a repeated request.
+        """
+        view = self._memory
+        if self._is_review or not managers_have(view, Capability.APP_STOP):
+            return []
+        waits = dependencies(view, self._app)
+        return [
+            short_name(s.spec) for s in view.services_of_app(self._app) if waits[s.spec.name]
+        ]
+
+    async def _log_failure(self, event: DeployEvent) -> None:
+        """The removal goes on after a failed stop, and reports the tasks that remain."""
+        if event.verdict is not None and not event.verdict.succeeded:
+            _log.warning(
+                "app is removed unordered", app=self._app, reason=event.verdict.summary
+            )
 
     def _history_deletion(self, volumes: AppVolumes) -> tuple[Group, None]:
         view, app = self._memory, self._app

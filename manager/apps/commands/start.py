@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
+from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.history_store import read_history
@@ -55,12 +56,15 @@ class Start:
         timeout: timedelta,
         *,
         restarts: bool,
+        scope: RestartScope = RestartScope(),  # noqa: B008 - it is frozen
     ) -> None:
         self._operations = operations
         self._memory = view = operations.memory
         self._app = app
         named = named_services(view, app, names)
-        needed = _with_dependencies(view, app, named)
+        needed = _with_dependencies(view, app, named, scope.followers)
+        named |= {name: needed[name] for name in scope.followers if name in needed}
+        self._notices = scope.notices
         # A restart replaces the tasks of the named services anyway, and runs no job.
         others = [
             service
@@ -101,7 +105,11 @@ class Start:
         error, lines = "", ProgressLines(send)
         steps = self._steps.values()
         restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
-        for notice in (*ended_hold_notices(self._memory, restarted), *self._ended.notices):
+        for notice in (
+            *ended_hold_notices(self._memory, restarted),
+            *self._ended.notices,
+            *self._notices,
+        ):
             await send(DeployEvent(notice=notice))
         try:
             with self._memory.woken_by(Service, Task) as changed:
@@ -182,13 +190,15 @@ def _progress(step: ServiceStep, now: StepState) -> Progress:
     return progress_of(short_name(step.spec), now.phase, word, now.detail)
 
 
-def _with_dependencies(view: View, app: str, named: Collection[str]) -> dict[str, Service]:
-    """Return the named services and all that they depend on, dependencies first."""
+def _with_dependencies(
+    view: View, app: str, named: Collection[str], followers: Collection[str]
+) -> dict[str, Service]:
+    """Return the named services, their dependencies, and `followers`; dependencies first."""
     services, waits, needed = named_services(view, app, ()), dependencies(view, app), set(named)
     for name in reversed(waits):
         if name in needed:
             needed.update(dependency.service for dependency in waits[name])
-    return {name: services[name] for name in waits if name in needed}
+    return {name: services[name] for name in waits if name in needed or name in followers}
 
 
 def _steps(

@@ -1,0 +1,147 @@
+"""Restarts, removals and edits of `replicas` do what Compose does, or say why not."""
+
+import asyncio
+
+import pytest
+
+from manager.apps.commands.restart_scope import restart_scope
+from manager.apps.commands.start import Start
+from manager.apps.records.versions import stored_versions
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.capabilities import OWN_CAPABILITIES
+from tests.doubles.git_jobs import person
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.unit.manager.apps.app_cluster import APP
+from tests.unit.manager.apps.canary_cluster import report_abilities
+from tests.unit.manager.apps.test_stop_and_start import _run, live, stop
+
+
+def compose(**services: str) -> str:
+    """Each service has the image `v1`, unless it names one."""
+    return "services:\n" + "".join(
+        f"  {key}: {{{'' if 'image' in rest else 'image: v1, '}{rest}}}\n"
+        for key, rest in services.items()
+    )
+
+
+def follows(other: str) -> str:
+    return f"depends_on: {{{other}: {{condition: service_started, restart: true}}}}"
+
+
+async def restarted(app: SettingsApp, *names: str) -> set[str]:
+    """Restart as the handler does, and return the services that have got new tasks."""
+    cluster = app.cluster
+    before = {key: cluster.running(key) for key in cluster.images()}
+    scope = await restart_scope(app.operations, APP, names)
+    assert (await _run(cluster, Start, names, restarts=True, scope=scope)).succeeded
+    app.notices = cluster.notices
+    return {key for key, tasks in before.items() if cluster.running(key) - tasks}
+
+
+@with_app
+async def test_restart_reaches_the_dependents_that_ask_for_it(app: SettingsApp):
+    await app.deploy(
+        compose(
+            db="",
+            api=follows("db"),
+            web=follows("api"),
+            linked="links: [db]",
+            plain="depends_on: [db]",
+            sidecar="network_mode: 'service:api'",
+        )
+    )
+    assert await restarted(app, "db") == {"db", "api", "web", "linked", "sidecar"}
+    memory = app.cluster.memory
+    (db,), (api,) = (map(memory.task, app.cluster.running(key)) for key in ("db", "api"))
+    assert api.created_at >= db.status.timestamp, "a dependent waits for its dependency"
+    assert await restarted(app, "web") == {"web"}
+    assert not app.notices
+
+
+@with_app
+async def test_restart_starts_nothing_for_a_dependent_and_says_so(app: SettingsApp):
+    both = "links: [db], depends_on: [cache]"
+    job = f"image: once, deploy: {{mode: replicated-job}}, {follows('db')}"
+    vpn = f"cap_add: [SYS_ADMIN], {follows('db')}"
+    await app.deploy(compose(db="", cache="", web=both, off=follows("db"), seed=job, vpn=vpn))
+    await stop(app.cluster, "cache", "off")
+    with acting_as(person("dev", "deployer")):
+        assert await restarted(app, "db") == {"db", "web"}
+    assert "`shoal app start shop/off`" in app.notices
+    assert "`shoal run shop/seed`" in app.notices
+    assert "only an admin may run `shoal app restart shop/vpn`" in app.notices
+
+
+@with_app
+async def test_restart_says_that_edited_files_need_a_deploy(app: SettingsApp):
+    text = compose(bound="volumes: ['./a.conf:/a.conf:ro']", key="secrets: [key]", plain="")
+    text += "secrets: {key: {file: key}}\n"
+    await app.deploy(text, {"a.conf": "old", "key": "k"})
+    await restarted(app)
+    assert "bound, key" in app.notices
+    assert "`shoal deploy`" in app.notices
+    await restarted(app, "plain")
+    assert not app.notices
+    assert (await app.deploy(text, {"a.conf": "new", "key": "k"})).changed
+
+
+@with_app
+async def test_removal_stops_clients_before_what_they_depend_on(app: SettingsApp):
+    cluster = app.cluster
+    await report_abilities(cluster.manager, OWN_CAPABILITIES)
+    draining = "image: draining, depends_on: [%s]"  # it takes 25 s to stop
+    await app.deploy(compose(db="", api=draining % "db", web=draining % "api"))
+    removal = cluster.start(cluster.remover.remove())
+    for seconds, wanted in ((20, {"shop_db", "shop_api"}), (25, {"shop_db"})):
+        await asyncio.sleep(seconds)
+        assert {task.service_spec.name for task in live(cluster) if task.wanted} == wanted
+    assert not (await removal).is_stopping
+    assert not cluster.images()
+    assert not stored_versions(cluster.memory, APP)
+
+
+@with_app
+async def test_removal_does_not_wait_for_ever_for_a_client(app: SettingsApp):
+    cluster = app.cluster
+    await report_abilities(cluster.manager, OWN_CAPABILITIES)
+    await app.deploy(compose(db="", web="depends_on: [db]"))
+    cluster.silenced |= cluster.running("web")
+    async with asyncio.timeout(120):
+        assert (await cluster.remover.remove()).is_stopping
+    assert not cluster.images()
+
+
+@pytest.mark.parametrize("none", ["deploy: {replicas: 0}", "scale: 0"])
+def test_deleting_zero_replicas_starts_one(none: str):
+    async def test(app: SettingsApp) -> None:
+        await app.deploy(compose(web=none))
+        assert (await app.deploy(compose(web=""))).changed
+        assert len(app.cluster.running("web")) == 1
+        assert not (await app.deploy(compose(web=""))).changed
+        assert "replica" not in app.notices
+
+    with_app(test)()
+
+
+@pytest.mark.parametrize("first", ["", "deploy: {replicas: 2}"])
+def test_deploy_keeps_a_scale_to_zero_and_says_so_each_time(first: str):
+    async def test(app: SettingsApp) -> None:
+        await app.deploy(compose(web=first))
+        await app.cluster.scale(ScaleRequest(replicas={"web": 0}))
+        for _ in range(2):
+            assert not (await app.deploy(compose(web=""))).changed
+            assert "`shoal scale shop/web=1`" in app.notices
+        await app.cluster.scale(ScaleRequest(replicas={"web": 1}))
+        assert len(app.cluster.running("web")) == 1
+
+    with_app(test)()
+
+
+@with_app
+async def test_deleting_more_replicas_keeps_them_and_says_so_once(app: SettingsApp):
+    await app.deploy(compose(web="deploy: {replicas: 3}"))
+    assert not (await app.deploy(compose(web=""))).changed
+    assert "service web keeps its 3 replicas" in app.notices
+    await app.deploy(compose(web=""))
+    assert "replicas" not in app.notices
