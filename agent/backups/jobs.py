@@ -98,6 +98,10 @@ class VolumeJobs:
                 versions = await asyncio.to_thread(postgres_versions, files, "")
             except OSError as error:
                 warnings += (f"the backup of volume {job.volume} was not checked: {error}",)
+            present = (await self._engine.dockerenv.users([job.volume])).get(job.volume)
+            warnings += dockerenv.restore_warnings(
+                job.volume, present, dockerenv.users_in(job.labels)
+            )
             async with (
                 replacement(self._engine, job.volume, files, job.labels) as replace,
                 self._offered(replace) as name,

@@ -5,6 +5,8 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+import structlog
+
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.plugins.volume_records import VolumeRecords
@@ -16,6 +18,8 @@ from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.dockerenv import Default, Users, Verdict
 from shoal.model.errors import Unavailable
 from shoal.model.task_labels import SERVICE_NAME_LABEL
+
+_log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
@@ -65,6 +69,7 @@ class DockerenvChoice:
         reason = dockerenv.old_volume_reason(verdict.old_volume)
         if verdict.old_volume not in volumes:
             reason = f"volume {verdict.old_volume} is not mounted, and may be from before 0.6"
+        _log.info("container gets no /.dockerenv", service=user, reason=reason)
         return False, [dockerenv.withheld_warning("The container", reason)]
 
     async def users(

@@ -36,8 +36,10 @@ async def pack(
 
     The volume's `users` become a comment in a global header, which every tar ignores.
     """
-    comment = () if users is None else (f"--pax-option=comment={_USERS}{format_users(users)}",)
-    words = ("--create", "--format=pax", "--sparse", *comment, ".")
+    words: tuple[str, ...] = ("--create", "--format=pax", "--sparse", ".")
+    if users is not None:
+        comment = f"comment={_USERS}{format_users(users)}"
+        words = (f"--pax-option=globexthdr.name=pax_global_header,{comment}", *words)
     async with _tar(directory, words, (0, _FILES_CHANGED)) as tar:
         assert tar.stdout is not None  # noqa: S101 - it was asked for
         while chunk := await tar.stdout.read(1 << 18):

@@ -31,9 +31,7 @@ def default_of(view: View, service: Service | None) -> Default:
 
 
 def nodes_without_dockerenv(view: View) -> list[str]:
-    """Return the names of the nodes that run an earlier release, also if they are down."""
-    return sorted(
-        node.name
-        for node in view.nodes()
-        if node.description is not None and not has_capability(view, node, Capability.DOCKERENV)
-    )
+    """Return the older nodes of a cluster that is partly upgraded, also if they are down."""
+    nodes = [node for node in view.nodes() if node.description is not None]
+    old = [node.name for node in nodes if not has_capability(view, node, Capability.DOCKERENV)]
+    return sorted(old) if len(old) < len(nodes) else []

@@ -151,8 +151,16 @@ def withheld_warning(subject: str, reason: str) -> str:
     return (
         f"{subject} gets no /.dockerenv, because {reason}. With that file, a program may look"
         f" for its data elsewhere. Set the container label {DOCKERENV_LABEL}=true to get it, or"
-        " =false to end this warning"
+        " =false to do without it"
     )
+
+
+def restore_warnings(volume: str, before: Users | None, after: Users | None) -> tuple[str, ...]:
+    """Warn if restored files take `/.dockerenv` away from a volume's containers."""
+    if is_old(before) or not is_old(after):
+        return ()
+    reason = "its backup was made without one, as before Shoal 0.6"
+    return (withheld_warning(f"a container on volume {volume}", reason),)
 
 
 def old_volume_reason(volume: str) -> str:

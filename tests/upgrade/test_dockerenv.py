@@ -155,6 +155,6 @@ def test_volumes_and_backups_of_the_release_keep_the_file_away(site: Site) -> No
     assert f"service idle {WARNING}" in said
     assert f"service web {WARNING}" not in said
     assert site.marked("blog") == {"web"}
-    site.shoal("volume", "restore", "own", archive, "--force", "--yes")
+    assert WARNING in site.shoal("volume", "restore", "own", archive, "--force", "--yes")
     eventually(lambda: site.cluster.running("m1", "blog_web"), bool)
     assert not site.marked("blog")

@@ -37,6 +37,7 @@ from shoal.model.api.shoal_routes import (
     VOLUME_USE,
 )
 from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.dockerenv import restore_warnings, users_in
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _COMMON_FLAGS = (
@@ -158,12 +159,17 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
         await volume.check_writable(force=arguments.force, is_confirmed=arguments.yes)
         await volume.run_hook(arguments.before, arguments.hook_user)
+        before = users_in((await volume.use()).labels)
         async with services_stopped(
             client, HoldRequest(volumes=(volume.name,), target=volume.node)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
             await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
     print(f"Restored {volume.title}", flush=True)
+    if before is not None:
+        after = users_in((await Follower().ask(volume.use)).labels)
+        for warning in restore_warnings(volume.name, before, after):
+            print(f"warning: {warning}", file=sys.stderr)
     if obstacle:
         print(f"Its services cannot start yet: {obstacle}.", file=sys.stderr)
         return 1 if arguments.after else 0
