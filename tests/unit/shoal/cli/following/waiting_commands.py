@@ -61,6 +61,7 @@ from shoal.model.api.volume_transfer import (
 )
 from shoal.model.apps.records import Commit
 from shoal.model.backup import BackupStatus
+from shoal.model.dockerenv import with_users
 from shoal.model.ingress.api import IngressHost, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
@@ -283,7 +284,7 @@ def _places(node: str) -> tuple[list[VolumePlace], ...]:
 def _held(node: str) -> dict[Route, object]:
     hold = HoldStatus(id="h", stopped=False)
     return {
-        api.VOLUME_STATUS: VolumeUse(exists=True),
+        api.VOLUME_STATUS: VolumeUse(exists=True, labels=with_users({}, {})),
         api.VOLUME_PLACES: _places(node),
         api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
         api.SERVICE_VERIFY: ROLLOUT,
