@@ -163,7 +163,7 @@ class Engine:
         self._preparer = BundlePreparer(
             settings.host_features,
             images,
-            VolumeMounts(volumes),
+            VolumeMounts(volumes, state / "parts"),
             SharedNamespaces(self.find),
             legacy_links,
             PluginVolumeMounts(self.plugins, PreparedMounts(state / "parts")),

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from agent.runtime.oci import rootfs
 from shoal.model.errors import Conflict
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _TAR_PIPE = 'tar -C "$0" -cf - . | tar -C "$1" --numeric-owner -xpf -'
 _COPY_BY_TAR = ("bash", "-o", "pipefail", "-c", _TAR_PIPE)
@@ -42,7 +43,9 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
 
 def marker_of(mountpoint: str) -> Path:
     """Return the path of the file that marks a volume's copy as in progress."""
-    return Path(mountpoint).with_name("filling")
+    path = Path(mountpoint)
+    is_tasks_own = path.name != FILES_DIRECTORY  # its directory has other volumes too
+    return path.with_name(f"{path.name}-filling" if is_tasks_own else "filling")
 
 
 def has_directory(root: Path, destination: str) -> bool:

@@ -43,6 +43,7 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.model.shoal_labels import OPTIONS_CHANGED
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -340,6 +341,16 @@ class Volumes:
         self._volumes[name] = volume
         self._changes += 1
         self._files.record_is_intact(name)
+
+    def record_options(self, name: str, options: Mapping[str, str]) -> None:
+        """Give a volume the options with which a task has mounted it."""
+        with self._lock:
+            if (volume := self.get(name)).options != options:
+                labels = {**volume.labels, OPTIONS_CHANGED: "true"}
+                volume = replace(volume, labels=labels, options=dict(options))
+                rewrite_record(self.directory / name, volume)
+                self._volumes[name] = volume
+                self._changes += 1
 
     def claim(self, name: str, container: str) -> None:
         """Protect a volume until `release`, for a container that is being created."""

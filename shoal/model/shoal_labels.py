@@ -122,6 +122,10 @@ INITIAL_SIZE = "shoal.volumes.size"
 
 `volumes.copies_label` reads this label and `COPIES`.
 """
+OPTIONS_CHANGED = "io.shoal.options-changed"
+"""Volume label that Shoal sets (`true`): A deploy has [changed the volume's driver
+options](docs/reference/volumes.md#change-driver-options), so tasks mount it with their own.
+"""
 MISPLACED = (
     "is a label of a volume: put it under volumes.NAME.labels in a Compose file, or use --mount"
     f" source=NAME,target=PATH,volume-label={COPIES}=2"

@@ -108,6 +108,7 @@ SHARED_MODULES = (
     "shoal.model.volumes.database_files",
     "shoal.model.volumes.dump_settings",
     "shoal.model.volumes.locations",
+    "shoal.model.volumes.option_changes",
     "shoal.model.volumes.written_volumes",
     "shoal.model.api.volume_transfer",
     "shoal.model.host_paths",

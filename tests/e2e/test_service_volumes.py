@@ -90,22 +90,22 @@ def test_volumes_survive_update_scale_to_zero_and_prune(
 
 @pytest.mark.usefixtures("vault")
 def test_changed_driver_options_are_refused(cluster: Cluster, tmp_path: Path) -> None:
-    def deploy_with(size: str, status: int = 0) -> str:
-        options = {"type": "tmpfs", "device": "tmpfs", "o": f"size={size}"}
+    def deploy_with(uid: str, status: int = 0) -> str:
+        options = {"type": "tmpfs", "device": "tmpfs", "o": f"uid={uid}"}
         db = {"volumes": ["data:/data"]} | on("node.hostname==w1")
         return deploy(cluster, tmp_path, db, status, volumes={"data": {"driver_opts": options}})
 
-    deploy_with("1m")
+    deploy_with("1")
     removal = "volume rm vault_data --node w1"
-    assert f"docker service rm vault_db; shoal {removal}" in deploy_with("2m", status=1)
+    assert f"docker service rm vault_db; shoal {removal}" in deploy_with("2", status=1)
     mount = "src=vault_data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=other"
     update = cluster.run("m1", "service", "update", "-d", f"--mount-add={mount}", "vault_db")
     assert "exists on w1 with other settings" in update.stderr
     cluster.docker("m1", "service", "rm", "vault_db")
     await_no_container(cluster, "w1", "vault_db")
     shoal(cluster, "m1", *removal.split())
-    deploy_with("2m")
-    assert "size=2048k" in inside(cluster, "w1", "vault_db", "grep /data /proc/mounts")
+    deploy_with("2")
+    assert "uid=2" in inside(cluster, "w1", "vault_db", "grep /data /proc/mounts")
 
 
 @pytest.mark.usefixtures("vault")

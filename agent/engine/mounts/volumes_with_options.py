@@ -11,11 +11,13 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from pathlib import Path
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
 from agent.engine.mounts import requests
+from agent.engine.mounts.changed_volumes import as_of_task, mount_for_task
 from agent.engine.records import MountPoint, Record
 from agent.plugins.shares import BoundPath
 from agent.task_delays import mount_deadline
@@ -23,20 +25,21 @@ from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.container import BindOptions
-from shoal.model.errors import ClusterError, NotFound
+from shoal.model.errors import ClusterError, NotFound, Unavailable
 
 
 class VolumeMounts:
-    """The mounts of all volumes with options."""
+    """The mounts of volumes with options. `prepared` is the directory of `PreparedMounts`."""
 
-    def __init__(self, volumes: Volumes) -> None:
+    def __init__(self, volumes: Volumes, prepared: Path) -> None:
+        self._prepared = prepared.resolve()
         self._volumes = volumes
         self._running_users: defaultdict[str, set[str]] = defaultdict(set)
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
 
     def add_running(self, record: Record) -> None:
         """Record that a container started by an earlier agent uses its volumes."""
-        for volume in self._volumes_with_options(record):
+        for volume in self._shared_volumes(record):
             self._running_users[volume.name].add(record.id)
 
     def names(self, record: Record) -> set[str]:
@@ -55,7 +58,8 @@ class VolumeMounts:
             for mount in record.mounts
             if mount.type == "bind"
         ]
-        for volume in self._volumes_with_options(record):
+        for stored in self._volumes_with_options(record):
+            volume = as_of_task(stored, record, self._prepared) or stored
             if volume.is_host_mount and (device := volume.options.get("device", ""))[:1] == "/":
                 is_recursive = "rbind" in volume.options.get("o", "").split(",")
                 paths.append(BoundPath(device, is_recursive=is_recursive))
@@ -67,15 +71,17 @@ class VolumeMounts:
         Raises:
             Unavailable: a replicated volume is not mounted on this node.
         """
-        return tuple(map(self._located, record.mounts))
+        return tuple(self._located(record, mount) for mount in record.mounts)
 
-    def _located(self, mount: MountPoint) -> MountPoint:
+    def _located(self, record: Record, mount: MountPoint) -> MountPoint:
         if mount.type != "volume" or mount.is_of_plugin:
             return mount
         self._volumes.check_open(mount.name)
         if mount.name not in self._volumes:
             return mount
-        return replace(mount, source=self._volumes.get(mount.name).mountpoint)
+        volume = self._volumes.get(mount.name)
+        volume = as_of_task(volume, record, self._prepared) or volume
+        return replace(mount, source=volume.mountpoint)
 
     def replicated(self, record: Record) -> set[str]:
         """Return the names of the container's replicated volumes."""
@@ -90,18 +96,31 @@ class VolumeMounts:
 
     async def mount(self, record: Record) -> None:
         """Mount the container's volumes, or raise InvalidArgument with the reason."""
-        if not (volumes := list(self._volumes_with_options(record))):
+        for volume in list(self._volumes_with_options(record)):
+            async with mount_deadline([f"volume {volume.name}"]):
+                await self._mount(volume.name, record)
+
+    async def _mount(self, name: str, record: Record) -> None:
+        if self._has_own_mount(name, record):
+            own = as_of_task(self._volumes.get(name), record, self._prepared)
+            if own is None:
+                raise Unavailable(f"the options of volume {name} have just changed")
+            await run_in_dedicated_thread(partial(mount_for_task, self._volumes, own))
             return
-        for volume in volumes:
-            # One lock per volume: an unresponsive server blocks only its own volumes.
-            async with mount_deadline([f"volume {volume.name}"]), self._lock(volume.name):
+        # One lock per volume: an unresponsive server blocks only its own volumes.
+        async with self._lock(name):
+            volume = self._volumes.get(name)
+            own = as_of_task(volume, record, self._prepared)
+            if own is not None and own.mountpoint == volume.mountpoint:
+                await run_in_dedicated_thread(partial(mount_for_task, self._volumes, own))
+            else:
                 await run_in_dedicated_thread(partial(self._volumes.mount, volume))
-                self._running_users[volume.name].add(record.id)
+            self._running_users[name].add(record.id)
 
     async def unmount(self, record: Record) -> None:
         """Unmount an exited container's volumes, unless other containers use them."""
         failures: list[Exception] = []
-        for volume in list(self._volumes_with_options(record)):
+        for volume in list(self._shared_volumes(record)):
             try:
                 await self._unmount(volume, record.id)
             except (ClusterError, OSError) as error:  # one busy volume must not hold the others
@@ -129,6 +148,14 @@ class VolumeMounts:
 
     def _lock(self, volume: str) -> asyncio.Lock:
         return self._locks.setdefault(volume, asyncio.Lock())
+
+    def _has_own_mount(self, name: str, record: Record) -> bool:
+        sources = (mount.source for mount in record.mounts if mount.name == name)
+        return any(Path(source).parent == self._prepared for source in sources)
+
+    def _shared_volumes(self, record: Record) -> Iterator[Volume]:
+        volumes = self._volumes_with_options(record)
+        return (volume for volume in volumes if not self._has_own_mount(volume.name, record))
 
     def _volumes_with_options(self, record: Record) -> Iterator[Volume]:
         for mount in record.mounts:

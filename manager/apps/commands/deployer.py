@@ -55,6 +55,7 @@ from manager.apps.rollout.recording import new_rollout, recording
 from manager.apps.rollout.service_writer import scaling
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.state.app_records import AppRecords
+from manager.apps.volumes.changed_options import with_changed_options
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
@@ -180,7 +181,9 @@ class Deployer:
 
     async def with_volumes_checked(self, app: AppSpec) -> AppSpec:
         """Check external volumes, waiting one heartbeat for newly created ones."""
-        app = await self._with_options_checked(app, refuses=True)
+        app = await self._with_options_checked(
+            with_changed_options(self._memory, app), refuses=True
+        )
         wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
         deadline = awake_time() + wait
         while True:

@@ -11,6 +11,7 @@ from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
+from manager.apps.volumes.changed_options import device_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.view import View, adopted_volumes
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
@@ -48,6 +49,7 @@ def deploy_risks(
         risks += _shared_with_others(step, writers)
         if old is not None:
             risks += service_risks(view, old, step.spec)
+            risks += device_risks(old.spec, step.spec)
             risks += _image_change(
                 target, old.spec, step.spec, _kept(view, target, old, mounts)
             )

@@ -1,11 +1,11 @@
 """Finds existing volumes whose driver or options differ from a spec's.
 
-Hosts use an existing volume as it is, so the new options would be ignored. Messages name the
-options without their values, which may be passwords.
+Except as in `changed_options`, hosts use an existing volume as it is, so the new options would
+be ignored. Messages name the options without their values, which may be passwords.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import join, quote
 from typing import NamedTuple
 from urllib.parse import urlencode
@@ -13,12 +13,14 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
+from manager.capabilities import has_capability
 from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.versions import app_of
+from shoal.model.capabilities import Capability
 from shoal.model.container import DriverConfig, Mount
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
@@ -26,6 +28,7 @@ from shoal.model.plugins import is_volume_plugin, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+from shoal.model.volumes.option_changes import can_change, follows_tasks
 
 _ANSWER_SECONDS = 10.0
 _NAMES_IN_A_REQUEST = 20
@@ -46,6 +49,8 @@ class _Declared(NamedTuple):
     app: str
     wanted: DriverConfig
     before: DriverConfig | None
+    labels: Mapping[str, str]
+    labels_before: Mapping[str, str]
 
     @property
     def is_new(self) -> bool:
@@ -70,12 +75,16 @@ def _declared(view: View, specs: Iterable[ServiceSpec]) -> Iterator[_Declared]:
     """Yield the volumes to check, skipping external and unchanged default ones."""
     for spec in specs:
         present, app = view.service_named(spec.name), app_of(spec.labels)
-        stored = {m.source: _config(m) for m in volume_mounts(present.spec)} if present else {}
+        stored = {m.source: m for m in volume_mounts(present.spec)} if present else {}
         for mount in volume_mounts(spec):
-            wanted, before = _config(mount), stored.get(mount.source)
-            labels = mount.volume_options.labels if mount.volume_options else {}
+            old, labels = stored.get(mount.source), _labels(mount)
+            wanted, before = _config(mount), _config(old) if old else None
             if wanted != _PLAIN or (before != _PLAIN and app and app_of(labels) == app):
-                yield _Declared(mount.source, app, wanted, before)
+                yield _Declared(mount.source, app, wanted, before, labels, _labels(old))
+
+
+def _labels(mount: Mount | None) -> Mapping[str, str]:
+    return mount.volume_options.labels if mount and mount.volume_options else {}
 
 
 def _config(mount: Mount) -> DriverConfig:
@@ -112,22 +121,44 @@ def _mismatch(
 ) -> Mismatch | None:
     copies: list[tuple[str, str]] = []
     differences: set[str] = set()
+    old_nodes: set[str] = set()
     for node, volumes in answers:
         for volume in _last_known(view, node, declared) if volumes is None else volumes:
             is_meant = may_be_same(declared.source, volume.name)
-            if is_meant and (differing := set(_differences(declared, volume))):
+            if not (is_meant and (differing := set(_differences(declared, volume)))):
+                continue
+            if not _takes_options(declared, volume):
                 copies.append((volume.name, node.name))
                 differences |= differing
+            elif not has_capability(view, node, Capability.VOLUME_OPTIONS):
+                old_nodes.add(node.name)
     if not copies:
-        return None
+        return _needing_upgrade(declared, old_nodes) if old_nodes else None
     hosts = ", ".join(sorted({host for _, host in copies}))
     removals = "; ".join(f"shoal volume rm {join((v, '--node', h))}" for v, h in sorted(copies))
     stop = "".join(f"{command}; " for command in _stop_commands(view, declared.source))
     sentence = (
         f"volume {declared.source} exists on {hosts} with other settings"
-        f" ({', '.join(sorted(differences))}), and a volume cannot be changed. Give it a"
+        f" ({', '.join(sorted(differences))}), and this volume cannot take them. Give it a"
         " new name; or remove the old one, which deletes its data unless it only mounts a"
         f" share or a host directory, and deploy again: {stop}{removals}"
+    )
+    return Mismatch(sentence, declared.is_new)
+
+
+def _takes_options(declared: _Declared, volume: ListedVolume) -> bool:
+    return (
+        not (declared.wanted.name or _driver(volume.driver))
+        and follows_tasks(volume.labels or {}, declared.labels)
+        and can_change(volume.options or {}, declared.wanted.options)
+    )
+
+
+def _needing_upgrade(declared: _Declared, nodes: Iterable[str]) -> Mismatch:
+    needed = Capability.VOLUME_OPTIONS
+    sentence = (
+        f"volume {declared.source}: {needed.wording} needs Shoal {needed.since} on the"
+        f" nodes that have it: upgrade {', '.join(sorted(nodes))}, or give it a new name"
     )
     return Mismatch(sentence, declared.is_new)
 
@@ -149,7 +180,7 @@ def _last_known(view: View, node: Node, declared: _Declared) -> list[ListedVolum
     report, before = report_of(view, node.id), declared.before
     if before is None:
         return []
-    labels = {APP_LABEL: declared.app}
+    labels = {**declared.labels_before, APP_LABEL: declared.app}
     names = (*report.local, *report.other)
     return [ListedVolume(name, before.name, before.options, labels) for name in names]
 

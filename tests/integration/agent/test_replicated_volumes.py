@@ -100,7 +100,8 @@ def assigned(phase: Phase) -> AssignedVolumes:
 async def test_held_volume_has_no_directory_until_it_is_opened_again(root: Path) -> None:
     await opened(new_engine(root).replicated, root, a="1")
     engine = new_engine(root)
-    mounts, record = VolumeMounts(engine.volumes), make_record(mounts=(MOUNT,))
+    mounts = VolumeMounts(engine.volumes, engine.volumes.directory.with_name("parts"))
+    record = make_record(mounts=(MOUNT,))
     volume = engine.volumes.ensure("data")
     assert (engine.replicated.held(), volume.labels) == (["data"], LABELS)
     assert engine.volumes.report.local == ("data",)

@@ -39,7 +39,7 @@ async def test_removing_a_bind_volume_keeps_the_host_directory(
     behind = tmp_path / "be hind"
     behind.mkdir()
     volume = volumes.ensure("v", options={"type": "none", "o": "bind", "device": str(behind)})
-    mounts = VolumeMounts(volumes)
+    mounts = VolumeMounts(volumes, volumes.directory.with_name("parts"))
     await mounts.mount(user_of(volume, "a"))
     try:
         assert is_mounted(Path(volume.mountpoint))
@@ -58,7 +58,9 @@ async def test_option_of_over_255_bytes_is_mounted(volumes: Volumes, tmp_path: P
     lower = f"ro,lowerdir={layers[0]}:{layers[1]}"
     volume = volumes.ensure("v", options={"type": "overlay", "o": lower, "device": "overlay"})
     try:
-        await VolumeMounts(volumes).mount(user_of(volume, "a"))
+        await VolumeMounts(volumes, volumes.directory.with_name("parts")).mount(
+            user_of(volume, "a")
+        )
         assert sorted(os.listdir(volume.mountpoint)) == ["a", "b"]
     finally:
         volumes.remove("v")
@@ -69,7 +71,7 @@ async def test_hanging_nfs_mounts_do_not_block_the_thread_pool(volumes: Volumes)
     options = {"type": "nfs", "device": ":/", "o": "addr=192.0.2.1"}
     made = [volumes.ensure(f"v{number}", options=options) for number in range(40)]
     with patch.object(volumes, "mount", lambda _: answer.wait(20)):
-        mounts = VolumeMounts(volumes)
+        mounts = VolumeMounts(volumes, volumes.directory.with_name("parts"))
         async with asyncio.timeout(10), asyncio.TaskGroup() as group:
             for volume in made:
                 group.create_task(mounts.mount(user_of(volume, volume.name)))
@@ -81,14 +83,16 @@ async def test_volume_stays_mounted_until_its_last_container_stops(volumes: Volu
     options = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,mode=700"}
     volume = volumes.ensure("v", options=options)
     first, second = user_of(volume, "a"), user_of(volume, "b")
-    mounts = VolumeMounts(volumes)
+    mounts = VolumeMounts(volumes, volumes.directory.with_name("parts"))
     try:
         for record in (first, second, second):
             await mounts.mount(record)
         assert os.statvfs(volume.mountpoint).f_blocks * os.statvfs(
             volume.mountpoint
         ).f_bsize == (1 << 20)
-        mounts = VolumeMounts(volumes)  # as after an agent restart
+        mounts = VolumeMounts(
+            volumes, volumes.directory.with_name("parts")
+        )  # as after an agent restart
         mounts.add_running(first)
         mounts.add_running(second)
         await mounts.unmount(first)
@@ -106,7 +110,9 @@ async def test_mount_failure_reports_the_reason(volumes: Volumes) -> None:
     with pytest.raises(
         InvalidArgument, match=r"failed to mount local volume v: .*nowhere at all"
     ):
-        await VolumeMounts(volumes).mount(user_of(volume, "a"))
+        await VolumeMounts(volumes, volumes.directory.with_name("parts")).mount(
+            user_of(volume, "a")
+        )
     volumes.remove("v")
 
 
@@ -174,7 +180,7 @@ async def test_busy_volume_keeps_its_files_and_holds_no_other_volume(volumes: Vo
     options = {"type": "tmpfs", "device": "tmpfs"}
     busy, other = (volumes.ensure(name, options=options) for name in ("busy", "other"))
     record = make_record(mounts=(*user_of(busy, "a").mounts, *user_of(other, "a").mounts))
-    mounts = VolumeMounts(volumes)
+    mounts = VolumeMounts(volumes, volumes.directory.with_name("parts"))
     await mounts.mount(record)
     held = os.open(f"{busy.mountpoint}/kept", os.O_CREAT)
     try:

@@ -4,14 +4,22 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.compose.conversion import convert
+from manager.apps.volumes.changed_options import device_risks, with_changed_options
 from manager.apps.volumes.volume_options import Mismatch, changed_volumes
 from manager.store.codec import encode
+from manager.view import View
+from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.shoal_labels import OPTIONS_CHANGED
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.states import NodeState
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.builders import make_node, make_service, tables
 
@@ -72,3 +80,78 @@ async def test_matching_external_and_precreated_volumes_have_no_mismatch() -> No
     assert not await compare({"driver": "local", "driver_opts": OLD}, {}, Options=OLD)
     assert not await compare({"external": True}, None, Options=OLD)
     assert not await compare({}, None, Options=OLD, Labels=None)
+
+
+BIND = {"type": "none", "o": "bind", "device": "/srv/a"}
+TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,uid=1"}
+
+
+def planned(wanted: dict[str, str], stored: ServiceSpec | None, *, is_old_node: bool = False):
+    """Return the cluster and the deployed app. The node with the volume is down."""
+    node = make_node("n2", state=NodeState.DOWN)
+    engine = replace(
+        node.description.engine, plugins=() if is_old_node else (OWN_CAPABILITIES,)
+    )
+    node = replace(node, description=replace(node.description, engine=engine))
+    report = NodeVolumes(id=NodeVolumes.id_for("n2"), report=VolumeReport(other=("data",)))
+    view = tables(node, report, *([make_service("db", stored)] if stored else []))
+    service = AppService(spec=spec_of({"driver_opts": wanted}))
+    return view, with_changed_options(view, AppSpec(name="shop", services={"db": service}))
+
+
+async def mismatches(view: View, spec: ServiceSpec) -> list[str]:
+    async def ask(*_: object) -> tuple[int, bytes]:
+        raise Unavailable("the node is down")
+
+    return [found.sentence for found in await changed_volumes(view, [spec], ask)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_accepted"),
+    [
+        (OLD, NEW, True),
+        (OLD, {"type": "nfs", "device": ":/old", "o": "addr=nas"}, True),
+        (BIND, BIND | {"device": "/srv/b"}, True),
+        (TMPFS, TMPFS | {"o": "uid=1,size=2m"}, True),
+        (TMPFS, TMPFS | {"o": "size=1m,uid=2"}, False),
+        (OLD, BIND, False),
+        (OLD, OLD | {"type": "9p"}, False),
+        (OLD, OLD | {"o": "bind", "device": "/etc"}, False),
+        ({"type": "ext4", "device": "/dev/a"}, {"type": "ext4", "device": "/dev/b"}, False),
+        (OLD, {}, False),
+    ],
+)
+async def test_deploy_changes_only_volumes_without_own_data(old, new, is_accepted) -> None:
+    view, app = planned(new, spec_of({"driver_opts": old}))
+    assert (await mismatches(view, app.services["db"].spec) == []) == is_accepted
+    assert bool(app.notices) == is_accepted
+    assert "hunter" not in repr(app.notices)
+
+
+async def test_later_deploy_keeps_the_spec_and_rollback_has_no_mismatch() -> None:
+    first = spec_of({"driver_opts": OLD})
+    assert planned(OLD, first)[1].services["db"].spec == first
+    changed = planned(NEW, first)[1].services["db"].spec
+    view, app = planned(NEW, changed)
+    assert (app.services["db"].spec, app.notices) == (changed, ())
+    assert not await mismatches(view, first)
+
+
+def test_volume_of_a_removed_app_gets_the_options_of_the_next_deploy() -> None:
+    (mount,) = mounts_in(planned(NEW, None)[1].services["db"].spec)
+    assert OPTIONS_CHANGED in mount.volume_options.labels
+
+
+async def test_older_node_with_the_volume_must_be_upgraded_first() -> None:
+    view, app = planned(NEW, spec_of({"driver_opts": OLD}), is_old_node=True)
+    (sentence,) = await mismatches(view, app.services["db"].spec)
+    assert "upgrade host-n2" in sentence
+
+
+def test_only_another_device_is_a_risk() -> None:
+    first = spec_of({"driver_opts": OLD})
+    assert not list(device_risks(first, planned(NEW, first)[1].services["db"].spec))
+    moved = planned(OLD | {"device": "//nas/new"}, first)[1].services["db"].spec
+    for before, after in ((first, moved), (moved, first)):
+        (risk,) = device_risks(before, after)
+        assert "gets another device" in risk.message
