@@ -10,8 +10,11 @@ from manager.apps.records.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_stop_and_start import _run, live, stop
@@ -71,6 +74,18 @@ async def test_restart_starts_nothing_for_a_dependent_and_says_so(app: SettingsA
     assert "`shoal app start shop/off`" in app.notices
     assert "`shoal run shop/seed`" in app.notices
     assert "only an admin may run `shoal app restart shop/vpn`" in app.notices
+
+
+@with_app
+async def test_dependent_keeps_running_if_the_restart_of_its_dependency_fails(app: SettingsApp):
+    cluster = app.cluster
+    await app.deploy(compose(db="", web=follows("db")))
+    before = cluster.running("web")
+    cluster.start_fault = lambda _: TaskStatus(state=TaskState.FAILED, err="exit 1")
+    scope = await restart_scope(app.operations, APP, ["db"])
+    verdict = await _run(cluster, Start, ["db"], restarts=True, scope=scope)
+    assert "db failed; skipped because of that: web" in verdict.summary
+    assert cluster.running("web") == before
 
 
 @with_app
@@ -145,3 +160,12 @@ async def test_deleting_more_replicas_keeps_them_and_says_so_once(app: SettingsA
     assert "service web keeps its 3 replicas" in app.notices
     await app.deploy(compose(web=""))
     assert "replicas" not in app.notices
+
+
+@with_app
+async def test_deleting_zero_replicas_in_the_editor_starts_one(app: SettingsApp):
+    text = compose(db="", web="deploy: {replicas: 0}, depends_on: [db]")
+    assert (await app.deploy(text, services=("web",))).succeeded
+    assert (len(app.cluster.running("db")), len(app.cluster.running("web"))) == (1, 0)
+    await Shop(app.cluster).apply("deploy: {replicas: 0}, ", "")
+    assert len(app.cluster.running("web")) == 1

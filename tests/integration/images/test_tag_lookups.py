@@ -182,3 +182,9 @@ async def test_mirror_gives_digests_but_no_tag_lists(lab, monkeypatch):
     assert not (await lab.present()).has_moved
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1 cannot be reached"):
         await lab.newest()
+
+
+async def test_listed_tag_with_thousands_of_digits_is_skipped(lab):
+    for tag in ("9" * 5000, f"1.{'9' * 5000}", f"1.0-rc{'9' * 5000}"):
+        lab.put(tag, OLD)
+    assert await lab.newest() == "2.0"
