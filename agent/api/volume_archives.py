@@ -12,6 +12,7 @@ from aiohttp import web
 
 from agent.api.cluster import WORKER, ClusterGateway
 from agent.engine.engine import Engine
+from agent.engine.files.volume_use import check_no_copy
 from agent.engine.volume_replacement import (
     check_unused,
     files_to_read,
@@ -148,6 +149,7 @@ class VolumeArchiveHandlers:
             self._volumes.get(name)
             self._volumes.check_not_replicated(name)
         containers = [self._engine.find(container) for container in users_of(name)]
+        check_no_copy(containers, name)
         for container in containers:
             record = container.record
             if not record.owner:

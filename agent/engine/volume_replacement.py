@@ -10,6 +10,7 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.engine import Engine
+from agent.engine.files.volume_use import check_no_copy
 from agent.volumes import archives, replicated_files, users_file
 from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
@@ -52,8 +53,8 @@ def running_users(engine: Engine, name: str) -> list[Container]:
 
 
 def check_unused(engine: Engine, name: str) -> None:
-    containers = map(engine.find, engine.users_of(name))
-    if users := [user for user in containers if user.state.running or user.copies]:
+    check_no_copy(map(engine.find, engine.users_of(name)), name)
+    if users := running_users(engine, name):
         user = users[0].record.name.lstrip("/")
         raise Conflict(f"container {user} uses volume {name}: stop it first")
 

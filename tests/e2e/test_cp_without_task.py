@@ -147,6 +147,7 @@ def test_stalled_copy_holds_the_volume_until_a_restore_ends_it(laptop, tmp_path)
             copy.stdin.buffer.write(tarfile.TarInfo("begun").tobuf() * 400)
             copy.stdin.flush()
             assert "shoal cp" in "".join(laptop.run("app", "start", f"{APP}/{APP}", status=1))
+            assert "shoal cp" in laptop.refusal("volume", "rm", f"{APP}/data", "--yes")
             laptop.run(
                 "volume",
                 "restore",

@@ -1,7 +1,7 @@
 """Lets a copy use volumes through a one-off task that is not started, as if the task ran."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from agent.engine.container import Container
@@ -12,11 +12,21 @@ from shoal.model.errors import Conflict
 _STOPPED = "the copy's task was stopped, so the copy may be incomplete: run it again"
 
 
-def is_for_copies(container: Container) -> bool:
+def _is_for_copies(container: Container) -> bool:
     """Whether a container belongs to a one-off task, and has never run."""
     record = container.record
     has_started = container.state.started_at is not None
     return bool(record.owner) and is_one_off(record.config.labels) and not has_started
+
+
+def check_no_copy(containers: Iterable[Container], volume: str) -> None:
+    """Refuse to replace or remove a volume while one of its containers may get a copy."""
+    for container in containers:
+        if _is_for_copies(container) and not container.task_over:
+            raise Conflict(
+                f"the one-off task {container.service_name} uses volume {volume}: wait for that"
+                " `shoal cp` or `shoal run`"
+            )
 
 
 @asynccontextmanager
@@ -27,7 +37,7 @@ async def using_volumes(
 
     Both wait for the container's lock, which a stalled client could otherwise hold for ever.
     """
-    if not is_for_copies(container):
+    if not _is_for_copies(container):
         yield
         return
     if container.task_over:
