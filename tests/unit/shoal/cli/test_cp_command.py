@@ -20,7 +20,7 @@ from tests.project_files import write_files
 
 DIRECTORIES = {"/app", "/app/cache", "/run", "/run/app", "/run/data", "/var"}
 REPLICA = SimpleNamespace(
-    name="web.1", container_id="c", state="running", is_live=True, is_wanted=True
+    name="web.1", host="w1", container_id="c", state="running", is_live=True, is_wanted=True
 )
 
 
@@ -114,3 +114,13 @@ async def test_full_disk_behind_standard_output_is_an_error_message(copy, monkey
         patch.setattr(sys, "stdout", full)
         status, messages = await copy("shop/web:/app", "-")
     assert (status, "No space left" in messages) == (1, True)
+
+
+async def test_copy_warns_of_an_older_node_that_changes_the_owners(copy, monkeypatch):
+    async def send(self, method, route, body, query):
+        return b""
+
+    assert "warning" not in (await copy("logo", "shop/web:/app"))[1]
+    monkeypatch.setattr(Node, "send", send)
+    status, messages = await copy("logo", "shop/web:/app")
+    assert (status, "w1 runs Shoal before 0.6" in messages) == (0, True)
