@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.run_spec import one_off_spec
 from manager.apps.specs.spec_entries import container_of
-from manager.orchestration.scheduler.path_pins import written_paths
+from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, adopted_volumes, creation_order
 from manager.volume_writers import has_started
@@ -24,7 +24,7 @@ from shoal.model.objects import Node, Service
 from shoal.model.run_options import AFTER_HEALTHY, PREFIX
 from shoal.model.sidecars import joined_namespaces
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
+from shoal.model.states import Availability, NodeState
 from shoal.model.task_context import context_of_slot
 from shoal.model.template import expand, is_per_task
 from shoal.model.volumes.local_volumes import volumes_of_slot
@@ -39,13 +39,24 @@ def node_of_replica(view: View, service: Service, request: CopyRequest) -> Node 
     if identity is None:
         return None
     node = view.node(identity)
-    if node is None or node.state is NodeState.DOWN:
-        where = f"{node.name}, which is down" if node else "a node that was removed"
+    # The scheduler's advice would name the copy's own service, which is gone by then.
+    if obstacle := _obstacle(node):
         raise FailedPrecondition(
-            f"the files of {short_name(service.spec)} are on {where}. Copy them when the node"
-            " is back, or when the service runs on another one"
+            f"the files of {short_name(service.spec)} are on {obstacle}. Copy them when the"
+            " node is ready and active, or when the service runs on another one"
         )
     return node
+
+
+def _obstacle(node: Node | None) -> str:
+    """Name a node that takes no task, and say why; "" if it takes one."""
+    if node is None:
+        return "a node that was removed"
+    if node.state is not NodeState.READY or node.lost_since is not None:
+        return f"{node.name}, which is down"
+    if node.spec.availability != Availability.ACTIVE:
+        return f"{node.name}, whose availability is {node.spec.availability}"
+    return ""
 
 
 def _node_of_slot(view: View, service: Service, slot: int) -> NodeID | None:
@@ -53,16 +64,18 @@ def _node_of_slot(view: View, service: Service, slot: int) -> NodeID | None:
     for claim in view.all_keyed(VolumeClaim, service.spec.name):
         if claim.slot == slot and claim.volume in volumes:
             return claim.node_id
+    if pins := pins_of(view, service.spec):
+        return pinned_node(view, service.spec, pins[0])
     if (adopted := adopted_volumes(view, service)) is not None:
         return adopted.node_id
     tasks = (t for t in view.tasks_of_service(service.id) if t.slot == slot and has_started(t))
     last = max(tasks, key=creation_order, default=None)
-    if last is None or last.node_id is None or written_paths(view, service.spec):
-        return None  # the scheduler knows a pinned path's node, also after a move
+    if last is None or last.node_id is None:
+        return None
     if any(mount.type == "bind" for mount in mounts_in(service.spec)):
         return last.node_id
     node = view.node(last.node_id)
-    return node.id if node and node.state is not NodeState.DOWN and not volumes else None
+    return node.id if node and not (_obstacle(node) or volumes) else None
 
 
 def copy_spec(

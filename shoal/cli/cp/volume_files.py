@@ -1,5 +1,6 @@
 """The volumes of a replica that does not run, through a one-off task that is never started."""
 
+import json
 import shlex
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
@@ -16,7 +17,13 @@ from shoal.cli.cp.task_files import TEMPORARY, TaskFiles
 from shoal.common.aio.concurrent import alongside
 from shoal.model.api.app_lifecycle import CopyRequest, RunEvent
 from shoal.model.api.shoal_routes import APP_COPY
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 
 _REMOVAL_SECONDS = 30.0
 
@@ -53,6 +60,7 @@ async def volume_files(
         service=service, slot=replica.slot, node="" if replica.slot else replica.node_id
     )
     name, run = f"{app}/{service}", ""
+    refusal: ClusterError | None = None
     try:
         async with (
             client.stream("POST", APP_COPY.path(app=app), body=request) as chunks,
@@ -62,10 +70,12 @@ async def volume_files(
             run, advice = event.id, _advice(name, replica, reads)
             async with alongside(_fail_when_stopped(events)):
                 yield _VolumeFiles(client, event.container_id, name, advice), event.node
-    except (FailedPrecondition, InvalidArgument, NotFound):
+    except (FailedPrecondition, InvalidArgument, NotFound) as error:
+        refusal = error
+    with suppress(Unavailable):  # the copy's result does not depend on it
         await _wait_for_removal(client, run)
-        raise
-    await _wait_for_removal(client, run)
+    if refusal:
+        raise refusal
 
 
 def _advice(service: str, replica: Replica, reads: str) -> str:
@@ -91,6 +101,7 @@ async def _fail_when_stopped(events: AsyncIterator[RunEvent]) -> None:
 async def _wait_for_removal(client: Client, run: str) -> None:
     """Until the manager has removed the one-off task, it refuses to start the service."""
     follower = Follower(timeout=_REMOVAL_SECONDS)
-    with suppress(NotFound, Unavailable):  # the copy's result does not depend on it
-        while run and not follower.is_late:
-            await follower.poll(client.send, "GET", f"/services/{run}")
+    query = {"filters": json.dumps({"id": [run]})}
+    while run and not follower.is_late:
+        if not await follower.poll(client.get, "/services", list[object], query=query):
+            return

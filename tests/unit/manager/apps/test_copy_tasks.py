@@ -109,10 +109,15 @@ async def test_restore_or_move_stops_a_copy_and_keeps_out_the_next(cluster):
 
 
 @simulated
-async def test_copy_is_refused_for_a_node_that_is_down_or_older(cluster):
+async def test_copy_is_refused_for_a_node_that_is_older_drained_or_down(cluster):
     node = await stopped_db(cluster)
     with pytest.raises(FailedPrecondition, match=f"needs Shoal 0.6: upgrade {node.name}"):
         await create(cluster, capabilities=(OWN_CAPABILITIES[0], "ONE_OFF_TASKS"))
+    node = cluster.memory.node(node.id)
+    drained = replace(node, spec=replace(node.spec, availability="drain"))
+    await cluster.manager.write(Update(drained))
+    with pytest.raises(FailedPrecondition, match="whose availability is drain"):
+        await create(cluster)
     node = cluster.memory.node(node.id)
     await cluster.manager.write(Update(replace(node, state=NodeState.DOWN)))
     with pytest.raises(FailedPrecondition, match=f"are on {node.name}, which is down"):

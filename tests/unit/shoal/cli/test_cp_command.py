@@ -11,16 +11,25 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from shoal.cli.apps.targets import Target
+from shoal.cli.apps.targets import Replica, Target
 from shoal.cli.cp import command, replica_files
 from shoal.cli.cp.packing import pack
+from shoal.cli.cp.task_files import TaskFiles
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
+from tests.builders import START
 from tests.project_files import write_files
 
 DIRECTORIES = {"/app", "/app/cache", "/run", "/run/app", "/run/data", "/var"}
-REPLICA = SimpleNamespace(
-    name="web.1", host="w1", container_id="c", state="running", is_live=True, is_wanted=True
+REPLICA = Replica(
+    name="web.1",
+    task_id="t",
+    container_id="c",
+    host="w1",
+    state="running",
+    since=START,
+    error="",
+    is_wanted=True,
 )
 
 
@@ -124,3 +133,24 @@ async def test_copy_warns_of_an_older_node_that_changes_the_owners(copy, monkeyp
     monkeypatch.setattr(Node, "send", send)
     status, messages = await copy("logo", "shop/web:/app")
     assert (status, "w1 runs Shoal before 0.6" in messages) == (0, True)
+
+
+@pytest.mark.parametrize("words", [("logo", "shop/web:/app/"), ("shop/web:/app", "out")])
+async def test_copy_goes_to_the_volumes_if_its_task_has_just_crashed(copy, words, monkeypatch):
+    async def gone(self, route, kind):
+        raise NotFound("No such container: c")
+
+    async def is_serving(client, replica):
+        return False
+
+    @asynccontextmanager
+    async def volume_files(client, *names, reads):
+        monkeypatch.setattr(Node, "get", inspect)
+        yield TaskFiles(client, "other"), "w2"
+
+    inspect = Node.get
+    monkeypatch.setattr(Node, "get", gone)
+    monkeypatch.setattr(replica_files, "is_serving", is_serving)
+    monkeypatch.setattr(replica_files, "volume_files", volume_files)
+    status, messages = await copy(*words)
+    assert (status, "web.1 on w2" in messages) == (0, True)

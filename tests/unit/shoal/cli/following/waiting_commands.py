@@ -9,6 +9,7 @@ from shoal.cli.apps.forward import _Forwarder
 from shoal.cli.apps.live_replicas import best_replica, service_replicas
 from shoal.cli.backup.host_volume import wait_for_reboots
 from shoal.cli.client.api import Client
+from shoal.cli.cp.volume_files import _wait_for_removal
 from shoal.model.access.api import Invitation
 from shoal.model.api import docker_routes as docker
 from shoal.model.api import git_routes as git
@@ -198,6 +199,12 @@ APPS = [
         steps=_wake,
     ),
     Row("forward", None, {docker.TASK_LIST: (MOVED[:1], MOVED)}, steps=_forward_to_next_task),
+    Row(
+        "cp",
+        None,
+        {docker.SERVICE_LIST: ([{}], [])},
+        steps=lambda client: _wait_for_removal(client, "run"),
+    ),
 ]
 
 
