@@ -17,7 +17,11 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, message_of, standing_of
-from manager.apps.rollout.overlap_hint import failed_beside_old_task, with_overlap_hint
+from manager.apps.rollout.overlap_hint import (
+    failed_beside_old_task,
+    with_overlap_hint,
+    with_port_hint,
+)
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.rollout.update_notices import update_notices
 from manager.apps.rollout.wording import failure_of, state_word, task_detail
@@ -496,7 +500,7 @@ class ServiceDecider:
                 "; a new task needs room beside the old one, unless deploy.update_config.order"
                 " is stop-first"
             )
-        outcome = self._outcome()
+        outcome = with_port_hint(self._view, self._outcome(), trouble)
         if failed_beside_old_task(self._view, trouble):
             outcome = with_overlap_hint(outcome, self.step.spec)
         failure = failure_of(self.name, replace(trouble, message=message), outcome)

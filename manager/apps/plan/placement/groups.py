@@ -218,14 +218,11 @@ class Grouping:
             return False
         if link.reason is Reason.HOST:
             # Services that run apart may open the same port, or be known by their nodes.
-            members = (*first.members, *second.members)
-            common = common.intersection(
-                *(
-                    member.running
-                    for member in members
-                    if member.running and not member.is_forced
-                )
-            )
+            staying = [m for m in (*first.members, *second.members) if not m.is_forced]
+            homes = [member.homes for member in staying if member.homes]
+            if homes and not frozenset.intersection(*homes):
+                return False
+            common = common.intersection(*(m.running for m in staying if m.running))
         usage = first.usage + second.usage
         common &= first.suitable & second.suitable
         return any(self._room.fits(usage, node) for node in common)

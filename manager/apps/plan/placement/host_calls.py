@@ -22,12 +22,14 @@ def meeting_on_host(members: Sequence[Member]) -> list[str]:
     """Return the services that listen on their host, then those that only call it.
 
     The routing mesh and global services are on every node, so they need no placement. Tasks
-    that would open the same port cannot share a node, and are left out.
+    that would open the same port cannot share a node, and are left out. So is a stopped service
+    whose node is not known any more: it may have run apart from the others.
     """
     specs = [
         member.spec
         for member in members
         if not is_global(member.spec)
+        if member.homes or member.is_forced or member.before is None
         if not (_uses_host_network(member.spec) and concurrent_tasks(member.spec) > 1)
     ]
     uses = Counter(port for spec in specs for port in _node_ports(spec))

@@ -31,8 +31,9 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         is_changed: the deploy creates or updates it.
         is_replaced: all its tasks are replaced.
-        is_forced: the user has asked for new tasks.
+        is_forced: the user has asked for new tasks of this service, by its name.
         running: the nodes of its current tasks.
+        last_node: the node of its newest task, or else the one that the last deploy chose.
         allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
         rules: its stored path rules, by path.
         must_exist: the paths with `create_host_path: false`.
@@ -51,10 +52,16 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     depends_on: frozenset[str] = frozenset()
     group: str = ""
     is_forced: bool = False
+    last_node: NodeID | None = None
 
     @property
     def name(self) -> str:
         return self.spec.name
+
+    @property
+    def homes(self) -> frozenset[NodeID]:
+        """The nodes on which it runs, or last ran."""
+        return self.running or frozenset(filter(None, [self.last_node]))
 
 
 def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list[Member]:
@@ -93,12 +100,14 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
     must_exist = wanted.required_paths if wanted is not None else frozenset[str]()
     if wanted is None or not target.deploy:  # specs do not have the setting
         must_exist |= {rule.path for rule in rules if rule.must_exist}
+    named = target.deploy.named if target.deploy else ()
     return Member(
         spec=spec,
         before=step.before,
         is_changed=step.action is not Action.KEEP,
         is_replaced=not staying_tasks(view, step),
-        is_forced=spec.name in target.forced,
+        is_forced=spec.name in target.forced and spec.name in named,
+        last_node=_last_node(view, target, step.before),
         running=frozenset(t.node_id for t in live_tasks(view, [spec.name]) if t.node_id),
         allowed=frozenset(
             node.id
@@ -110,6 +119,16 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
         must_exist=must_exist,
         depends_on=frozenset(dependency.service for dependency in step.depends_on),
     )
+
+
+def _last_node(view: View, target: Target, service: Service | None) -> NodeID | None:
+    if service is None:
+        return None
+    if tasks := [task for task in view.tasks_of_service(service.id) if task.node_id]:
+        return max(tasks, key=creation_order).node_id
+    record = view.keyed(AppPlacement, target.app.name)
+    group = record.group_of(service.spec.name) if record is not None else None
+    return group.node_id if group is not None else None
 
 
 def staying_tasks(view: View, step: ServiceStep) -> list[Task]:

@@ -76,7 +76,7 @@ class NodeChoice:
             earlier.update(node for member in group.members for node in member.running)
         if Reason.HOST in group.reasons:  # only a service that the user recreates moves
             staying = (m for m in group.members if not m.is_forced)
-            earlier = Counter(node for member in staying for node in member.running) or earlier
+            earlier = Counter(node for member in staying for node in member.homes) or earlier
         if Reason.LOOPBACK in group.reasons:
             group.left = next((r.left for r in stored if r.left in group.required), None)
         paths = [need for need in group.needs if need.use is not PathUse.PER_NODE]

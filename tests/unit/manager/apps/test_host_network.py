@@ -3,6 +3,12 @@
 import re
 from typing import Any
 
+import pytest
+
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.ids import NodeID
+from shoal.model.objects import Task, TaskStatus
+from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     ALL,
@@ -11,11 +17,14 @@ from tests.unit.manager.apps.placed_apps import (
     hosts,
     loopback,
     service,
+    set_availability,
     volume,
 )
 
 HOST = {"network_mode": "host"}
 GATEWAY = {"extra_hosts": ["host.docker.internal=host-gateway"]}
+ONE = {"deploy": {"replicas": 1}}
+STOP = ScaleRequest(replicas={"a": 0, "b": 0})
 
 
 def host_port(port: int) -> list[dict[str, Any]]:
@@ -124,3 +133,69 @@ async def test_tasks_that_need_the_same_port_are_not_gathered(shop: AppCluster) 
         )
     )
     assert (len(hosts(shop, "edge")), len(hosts(shop, "a", "b"))) == (3, 2)
+
+
+@simulated
+async def test_recreating_the_whole_app_keeps_services_apart(shop: AppCluster) -> None:
+    await deploy_apart(shop, a=service(**HOST), b=service(**HOST))
+    await shop.deploy(app(a=service(**HOST), b=service(**HOST)), force_recreate=True)
+    assert (hosts(shop, "a"), hosts(shop, "b")) == ({"m1"}, {"m2"})
+
+
+@simulated
+async def test_stopped_services_that_were_apart_start_apart(shop: AppCluster) -> None:
+    await deploy_apart(shop, a=service(**HOST), b=service(**HOST))
+    await shop.scale(STOP)
+    await forget_placement(shop)
+    await shop.deploy(app(a=service(**ONE, **HOST), b=service(**ONE, **HOST)))
+    assert len(hosts(shop, "a", "b")) == 2
+
+
+@simulated
+async def test_stopped_services_start_together_without_their_node(shop: AppCluster) -> None:
+    document = app(a=service(**ONE, **HOST), b=service(**ONE, **GATEWAY))
+    await shop.deploy(document)
+    (node,) = hosts(shop, "a", "b")
+    await shop.scale(STOP)
+    await set_availability(shop, node, "drain")
+    await shop.deploy(document)
+    assert len(hosts(shop, "a", "b")) == 1
+
+
+def listen_on_one_port(shop: AppCluster) -> None:
+    """Let a task exit if another one has started on its node."""
+    owners: dict[NodeID | None, Task] = {}
+
+    def fault(task: Task) -> TaskStatus | None:
+        owner = owners.get(task.node_id)
+        if owner and (now := shop.memory.task(owner.id)) and not now.ended:
+            return TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+        owners[task.node_id] = task
+        return None
+
+    shop.start_fault = fault
+
+
+@pytest.mark.parametrize("has_volumes", [False, True])
+def test_services_on_one_port_run_after_the_failures_advice(*, has_volumes: bool) -> None:
+    def document(**constraints: list[str]) -> dict[str, Any]:
+        services = {name: service(*[volume(name)] * has_volumes, **HOST) for name in "ab"}
+        for name, given in constraints.items():
+            services[name]["deploy"]["placement"] = {"constraints": given}
+        return app(**services)
+
+    @simulated
+    async def run(shop: AppCluster) -> None:
+        listen_on_one_port(shop)
+        (failure,) = (await shop.deploy(document())).failures
+        stay, leave = re.findall(r"node\.hostname[=!]=\w+", failure.outcome)
+        (other,) = {"a", "b"} - {failure.service}
+        verdict = await shop.deploy(document(**{other: [stay], failure.service: [leave]}))
+        if has_volumes:
+            assert "prints how to move its volumes" in failure.outcome
+            assert f"shoal volume move shop_{failure.service}" in str(verdict.failures)
+        else:
+            assert (verdict.succeeded, len(hosts(shop, "a", "b"))) == (True, 2)
+            assert not warning(shop)
+
+    run()
