@@ -132,6 +132,14 @@ def test_deployer_is_denied_macvlan_networks_and_volume_passwords(
         ):
             done = laptop.run("env", "DOCKER_BUILDKIT=0", "docker", *line.split())
             assert "the macvlan network lan" in done.stderr, line
+        (tmp_path / "compose.yaml").write_text(
+            "{services: {web: {image: busybox, pull_policy: never}},"
+            " networks: {default: {name: lan, external: true}}}"
+        )
+        deploy = ("deploy", "--name=lab", "-f", str(tmp_path / "compose.yaml"))
+        assert "Ask an admin" in laptop.run(*cluster.shoal, *deploy).stderr
+        by_admin = ("-H", cluster.hosts["m1"]["docker_host"], *deploy, "--dry-run")
+        assert "`docker network rm lan`" in laptop.run(*cluster.shoal, *by_admin).stderr
         exported = laptop.run(*cluster.shoal, "export", str(tmp_path / "export"))
         assert (exported.returncode, "are masked" in exported.stderr) == (1, True)
         assert not (tmp_path / "export").exists()

@@ -28,7 +28,6 @@ from manager.apps.intents.rollback import rollback_intent
 from manager.apps.intents.scale import scale_intent
 from manager.apps.intents.update import check_update
 from manager.apps.networks.completion import with_networking
-from manager.apps.networks.external_networks import check_external_networks
 from manager.apps.plan.canary.planning import automatic_notices
 from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
@@ -133,7 +132,6 @@ class Deployer:
         )
         intent = deploy_intent(self._memory, with_networking(self._memory, spec), request)
         intent = of_caller(self._memory, intent, current_caller())
-        await check_external_networks(self._memory, intent.app, self._ask_agent)
         checked = await self.with_volumes_checked(intent.app)
         intent = replace(
             intent,

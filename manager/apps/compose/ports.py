@@ -85,7 +85,7 @@ def ports_of(service: Element, default_address: str) -> Ports:
             if free := used.first_free(port.protocol, entry.numbers):
                 port = with_number(port, free)
                 used.add([port])
-                found.ranges.append(replace(entry, port=port))
+            found.ranges.append(replace(entry, port=port))
         if isinstance(port, AddressPort):
             found.of_addresses.append(port)
         else:

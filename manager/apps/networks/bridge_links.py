@@ -7,6 +7,7 @@ bridge, so linked services share an overlay network instead.
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.specs.service_specs import named
 from manager.view import View
 from shoal.model.spec.network import BRIDGE, NetworkSpec, is_alias
 from shoal.model.spec.task import NetworkAttachmentConfig
@@ -14,17 +15,21 @@ from shoal.model.stack_labels import APP_LABEL
 
 
 def with_bridge_links(view: View, app: AppSpec) -> AppSpec:
-    """Attach linked services to a network, unless one of them already runs without any."""
+    """Attach linked services to a network, unless one of them already runs without any.
+
+    A service stays attached: the link may be in a profile that this deploy leaves out.
+    """
+    name = f"{app.name}_bridge.links"
     on_bridge = {key for key, service in app.services.items() if _is_on_bridge(service)}
-    linked, warnings = set[str](), []
+    stored = {key: _stored_networks(view, app.services[key]) for key in on_bridge}
+    linked = {key for key, networks in stored.items() if networks == [name]}
+    warnings = []
     for key, service in app.services.items():
         for other in service.links:
             pair = {key, other}
             if len(pair) == 1 or other not in app.services or pair.isdisjoint(on_bridge):
                 continue
-            if pair <= on_bridge and not any(
-                _runs_without_network(view, app.services[name]) for name in pair
-            ):
+            if pair <= on_bridge and [] not in (stored[key], stored[other]):
                 linked |= pair
             else:
                 warnings.append(
@@ -35,7 +40,7 @@ def with_bridge_links(view: View, app: AppSpec) -> AppSpec:
     if not linked:
         return app
     network = NetworkSpec(
-        name=f"{app.name}_bridge.links",
+        name=name,
         labels={APP_LABEL: app.name},
         driver="overlay",
         scope="swarm",
@@ -51,9 +56,11 @@ def _is_on_bridge(service: AppService) -> bool:
     return [network.target for network in service.spec.task_template.networks] == [BRIDGE]
 
 
-def _runs_without_network(view: View, service: AppService) -> bool:
-    stored = view.service_named(service.spec.name)
-    return stored is not None and not stored.spec.task_template.networks
+def _stored_networks(view: View, service: AppService) -> list[str] | None:
+    """Return the names of a service's present networks; None for a new service."""
+    if (stored := view.service_named(service.spec.name)) is None:
+        return None
+    return [network.target for network in named(view, [stored.spec])[0].task_template.networks]
 
 
 def _attached(key: str, service: AppService, network: NetworkSpec) -> AppService:

@@ -28,7 +28,7 @@ _IPVLAN_MODE = "ipvlan_mode"
 async def check_external_networks(view: View, app: AppSpec, ask: AskAgent) -> None:
     """Raise `InvalidArgument` if a node has a network that the app needs and the cluster lacks.
 
-    The plan refuses the other missing networks. Only admins learn about the nodes' own.
+    The plan refuses the other missing networks. Only admins learn the node and the settings.
     """
     known = {network.name for network in visible_networks(view)}
     known |= {network.name for network in app.networks}
@@ -38,7 +38,7 @@ async def check_external_networks(view: View, app: AppSpec, ask: AskAgent) -> No
         for kind, name in references_of(service.spec)
         if kind == "network"
     }.difference(known, PREDEFINED, PREDEFINED_IDS.values())
-    if not missing or caller_is_limited():
+    if not missing:
         return
     nodes = sorted((n for n in view.nodes() if counts_as_ready(view, n)), key=lambda n: n.name)
     queries = NodeQueries(ask, _SECONDS)
@@ -58,6 +58,12 @@ async def check_external_networks(view: View, app: AppSpec, ask: AskAgent) -> No
 
 
 def _advice(app: AppSpec, name: str, by_node: Mapping[str, NetworkSpec]) -> str:
+    if caller_is_limited():
+        return (
+            f"network {name} is a local network of a node, and services need a network of the"
+            " cluster. Ask an admin to replace it: when an admin runs `shoal deploy --dry-run`"
+            " for this project, it prints the commands"
+        )
     nodes, network = first_names(list(by_node), _NAMED), next(iter(by_node.values()))
     templates = (service.spec.task_template for service in app.services.values())
     if not (parent_of(network) or any(fixed_addresses(one, name) for one in templates)):

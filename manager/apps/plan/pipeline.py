@@ -30,6 +30,7 @@ from manager.apps.intents.kinds import (
 )
 from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
 from manager.apps.intents.update import check_update
+from manager.apps.networks.external_networks import check_external_networks
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
@@ -129,6 +130,7 @@ class Pipeline:
         revealed = await check_withheld(
             operations, rendered.view, rendered.state, rendered.target, withheld
         )
+        await check_external_networks(rendered.view, rendered.target.app, ask)
         view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
         plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
         plan = with_revealed(view, plan, withheld, revealed, now)

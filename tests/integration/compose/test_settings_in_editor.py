@@ -146,3 +146,29 @@ async def test_edits_and_variables_keep_the_networking_of_a_deploy(app: Settings
     await edit(app, "8081:81", "8081:82")
     await app.set(PORT="54")
     assert (ports("dns"), ports("web")) == ([], [(8081, 82), (8082, 54)])
+
+
+@with_app
+async def test_commands_keep_the_networking_of_an_earlier_release(app: SettingsApp):
+    def networking() -> dict[str, object]:
+        specs = (service.spec for service in app.cluster.memory.services())
+        return {spec.name: (endpoint_of(spec), spec.task_template.networks) for spec in specs}
+
+    text = LAB.replace('"8081:81", ', "").replace('"web:1"', '"web:${TAG:-1}"')
+    text = text.replace('"dns:1"', '"dns:${TAG:-1}"').replace('"cli:1"', '"cli:${TAG:-1}"')
+    # On older nodes, without the link and with the whole range, it gets the specs of 0.5.
+    whole = ", ".join(f'"{number}:80"' for number in range(8080, 8090))
+    await app.deploy(
+        text.replace(", links: [db]", "").replace('"8080-8089:${PORT:-80}"', whole)
+    )
+    before = networking()
+    await report_abilities(app.cluster.manager, OWN_CAPABILITIES)
+    assert not (await app.deploy(text)).changed
+    for step in (
+        lambda: app.set(TAG="2"),
+        lambda: edit(app, "{image:", "{init: true, image:"),
+        app.rollback,
+        lambda: app.deploy(text),
+    ):
+        await step()
+        assert networking() == before

@@ -5,15 +5,17 @@ from typing import Any
 import pytest
 
 from manager.apps.compose.conversion import convert
+from shoal.common.engine_http.callers import acting_as
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import endpoint_of
 from shoal.model.endpoint_options import DEFAULT_ROUTE, has_lan_route
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.run_options import address_ports
 from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import report_abilities, turn_on_ingress
 from tests.unit.manager.apps.placed_apps import loopback
+from tests.unit.manager.apps.test_network_advice import DEPLOYER
 
 SUBNET = "192.0.2.0/24"
 LAN = {
@@ -124,3 +126,12 @@ async def test_option_on_an_overlay_network_gets_a_notice(shop: AppCluster) -> N
 def test_invalid_option_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="expected true or false"):
         convert("shop", app(dns=on(driver_opts={DEFAULT_ROUTE: "maybe"})), {}, {})
+
+
+@simulated
+async def test_deployer_cannot_change_the_route(shop: AppCluster) -> None:
+    await report_abilities(shop.manager, OWN_CAPABILITIES)
+    await shop.deploy(app(dns=on(driver_opts={DEFAULT_ROUTE: "false"})))
+    for options in ({DEFAULT_ROUTE: "true"}, {}):
+        with acting_as(DEPLOYER), pytest.raises(PermissionDenied, match="macvlan network"):
+            await shop.deploy(app(dns=on(driver_opts=options)))

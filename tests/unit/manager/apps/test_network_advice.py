@@ -1,14 +1,23 @@
 """Links on the network `bridge`, and the steps that refusals of networks advise."""
 
 import asyncio
+from collections.abc import Mapping
 from typing import Any
 
 import pytest
 
+from manager.apps.commands.deployer import Deployer
+from manager.store.codec import encode
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.apps import DeployRequest, RollbackRequest
+from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument
+from shoal.model.ids import NodeID
 from shoal.model.sidecars import owner_names
+from shoal.model.spec.network import NetworkSpec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
+DEPLOYER = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
 BRIDGE = {"image": "web", "network_mode": "bridge"}
 
 
@@ -103,3 +112,49 @@ async def test_container_of_another_project_is_joined_from_that_project(
     assert "move this service to the project of that container" in text
     assert (await shop.deploy(project(vpn=vpn, client=client), "tunnel")).succeeded
     assert list(owner_names(shop.memory.service_named("tunnel_client").spec)) == ["tunnel_vpn"]
+
+
+@simulated
+async def test_linked_service_keeps_its_network_without_the_profile(shop: AppCluster) -> None:
+    both = project(db=BRIDGE, tool=BRIDGE | {"links": ["db"]})
+    await shop.deploy(both)
+    assert not (await shop.deploy(project(db=BRIDGE), inactive_services=("tool",))).changed
+    assert not (await shop.deploy(both)).changed
+    assert "does not resolve" not in shop.notices
+
+
+def with_local_network(shop: AppCluster, name: str) -> Deployer:
+    """Return a deployer for a cluster in which w1 has a bridge network of its own."""
+
+    async def answer(node: NodeID, path: str, headers: Mapping[str, str]) -> tuple[int, bytes]:
+        if path != "/networks":
+            return await shop.answer(node, path, headers)
+        network = {"Name": name, "Scope": "local", "Driver": "bridge"}
+        return 200, encode([network] if shop.memory.node(node).name == "w1" else [])
+
+    return Deployer(shop.manager.operations, shop.manager.clock, answer)
+
+
+@simulated
+async def test_deployer_is_sent_to_an_admin_for_a_nodes_network(shop: AppCluster) -> None:
+    deployer = with_local_network(shop, "proxy")
+    request = DeployRequest(document=on_network(name="proxy", external=True))
+    with acting_as(DEPLOYER), pytest.raises(InvalidArgument, match="Ask an admin") as raised:
+        await deployer.dry_run(await deployer.project("shop", request))
+    assert "w1" not in str(raised.value)
+    assert "`shoal deploy --dry-run`" in str(raised.value)
+    with pytest.raises(InvalidArgument, match="On w1, run `docker network rm proxy`"):
+        await deployer.dry_run(await deployer.project("shop", request))
+
+
+@simulated
+async def test_rollback_explains_a_nodes_network(shop: AppCluster) -> None:
+    networks = shop.manager.operations.networks
+    await networks.create(NetworkSpec(name="proxy", driver="overlay"))
+    await shop.deploy(on_network(name="proxy", external=True))
+    await shop.deploy(on_network())
+    await asyncio.sleep(30)
+    await networks.remove("proxy")
+    deployer = with_local_network(shop, "proxy")
+    with pytest.raises(InvalidArgument, match="On w1, run `docker network rm proxy`"):
+        await deployer.dry_run(await deployer.version("shop", RollbackRequest(version=1)))

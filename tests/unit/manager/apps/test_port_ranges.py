@@ -90,3 +90,12 @@ async def test_too_many_ports_deploy_on_the_host_network(shop: AppCluster) -> No
         await shop.deploy(project(a=web(*ports, networks={"default": {}})))
     assert "unknown key" not in str(raised.value)
     assert (await shop.deploy(project(a=web(network_mode="host")))).succeeded
+
+
+@simulated
+async def test_whole_range_stays_on_each_ip_address(shop: AppCluster) -> None:
+    addresses = ("127.0.0.1", "127.0.0.2", "::1")
+    expanded = (port(n, host_ip=ip) for ip in addresses for n in (8083, 8084))
+    await shop.deploy(project(a=web(*expanded)))
+    document = project(a=web(*(port("8083-8084", host_ip=ip) for ip in addresses)))
+    assert not (await shop.deploy(document)).changed
