@@ -14,6 +14,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import container_of
 from manager.control.operations import Operations
 from manager.control.store_writer import needs_admin
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.model.apps.project_binds import file_images
@@ -104,6 +105,8 @@ def _why_left(operations: Operations, service: Service) -> str:
         return f"it is a job. To run it, use `shoal run {target}`"
     if needs_admin(operations.checks, view, spec):
         return f"it is privileged, so only an admin may run `shoal app restart {target}`"
+    if (tasks := readiness_of(view, service)).completed and not tasks.running:
+        return f"it has exited with 0. To run it again, use `shoal app start {target}`"
     return ""
 
 

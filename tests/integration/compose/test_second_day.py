@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.start import Start
@@ -10,14 +11,16 @@ from manager.apps.records.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import report_abilities
-from tests.unit.manager.apps.test_stop_and_start import _run, live, stop
+from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
+from tests.unit.manager.git.git_cluster import GitCluster, with_git
 
 
 def compose(**services: str) -> str:
@@ -76,6 +79,31 @@ async def test_restart_starts_nothing_for_a_dependent_and_says_so(app: SettingsA
     assert "only an admin may run `shoal app restart shop/vpn`" in app.notices
 
 
+@with_git
+async def test_route_restarts_only_the_dependents_that_its_caller_may(api: GitCluster):
+    cluster, keys = api.shop, ("db", "web", "vpn")
+    vpn = f"cap_add: [SYS_ADMIN], {follows('db')}"
+    await SettingsApp(cluster).deploy(compose(db="", web=follows("db"), vpn=vpn))
+    before = {key: cluster.running(key) for key in keys}
+    await api.send("POST", "shop/restart", {"Services": ["db"]}, person("dev", "deployer"))
+    assert {key for key in keys if cluster.running(key) != before[key]} == {"db", "web"}
+
+
+@with_app
+async def test_restart_runs_no_finished_seed_again(app: SettingsApp):
+    once = "image: once, restart: 'no', links: [db]"
+    text = compose(db="volumes: ['data:/data']", seed=once)
+    await app.deploy(text + "volumes: {data: {}}")
+    await asyncio.sleep(10)
+    memory, seed = app.cluster.memory, app.cluster.service("seed").id
+    before = {task.id for task in memory.tasks_of_service(seed)}
+    await restarted(app, "db")
+    assert {task.id for task in memory.tasks_of_service(seed)} == before
+    assert "`shoal app start shop/seed`" in app.notices
+    await start(app.cluster, "seed")
+    assert {task.id for task in memory.tasks_of_service(seed)} - before
+
+
 @with_app
 async def test_dependent_keeps_running_if_the_restart_of_its_dependency_fails(app: SettingsApp):
     cluster = app.cluster
@@ -124,6 +152,35 @@ async def test_removal_does_not_wait_for_ever_for_a_client(app: SettingsApp):
     cluster.silenced |= cluster.running("web")
     async with asyncio.timeout(120):
         assert (await cluster.remover.remove()).is_stopping
+    assert not cluster.images()
+
+
+@with_app
+async def test_removal_waits_for_no_client_on_a_lost_node(app: SettingsApp):
+    cluster = app.cluster
+    await report_abilities(cluster.manager, OWN_CAPABILITIES)
+    await app.deploy(compose(db="", web="depends_on: [db], stop_grace_period: 1h"))
+    cluster.silenced |= (tasks := cluster.running("web"))
+    node = cluster.memory.node(cluster.memory.task(*tasks).node_id)
+    removal = cluster.start(cluster.remover.remove())
+    await asyncio.sleep(5)
+    await cluster.manager.write(Update(replace(node, state=NodeState.DOWN)))
+    async with asyncio.timeout(10):
+        await removal
+    assert not cluster.images()
+
+
+@with_app
+async def test_interrupted_removal_keeps_its_order_when_it_is_repeated(app: SettingsApp):
+    cluster = app.cluster
+    await report_abilities(cluster.manager, OWN_CAPABILITIES)
+    await app.deploy(compose(db="", web="image: draining, depends_on: [db]"))
+    for _ in range(2):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(10):
+                await cluster.remover.remove()
+        assert {task.service_spec.name for task in live(cluster) if task.wanted} == {"shop_db"}
+    assert not (await cluster.remover.remove()).is_stopping
     assert not cluster.images()
 
 
