@@ -109,6 +109,22 @@ def test_app_is_created_from_an_image_stopped_started_and_removed(
 
 
 @pytest.mark.release
+def test_restart_of_a_service_reaches_its_dependents(
+    cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard, tmp_path: Path
+) -> None:
+    deploy("linked")
+    client = "  client: {extends: box, links: [box], volumes: !reset []}\n"
+    (tmp_path / "compose.yaml").write_text(
+        KEEPER.replace("services:\n", f"services:\n{client}")
+    )
+    shoal(cluster, "deploy", "-p", "linked", f"--project-directory={tmp_path}")
+    before = shoal(cluster, "exec", "linked/client", "hostname")
+    dashboard.go("/services/linked_box")
+    act(dashboard, "Restart")
+    assert shoal(cluster, "exec", "linked/client", "hostname") != before
+
+
+@pytest.mark.release
 def test_variables_and_secrets_reach_a_one_off_command(
     cluster: Cluster,
     workloads: Workloads,

@@ -8,6 +8,7 @@ import { link, navigate } from "@/router";
 import { ActionButton, Ago, Card, Facts, Notice, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { Canaries } from "@/views/releases/Canaries";
+import { ChangeButton } from "@/views/spec/progress";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
 import { Autoscaling } from "./Autoscaling";
@@ -89,20 +90,40 @@ function Summary({ service }: { service: ServiceRow }) {
   );
 }
 
+/** In an app, it is `shoal app restart`. The service's own route runs a job, and asks before it ends a canary. */
+function Restart({ ID, Name, App, Mode, Desired, Canary, CandidateOf }: ServiceRow) {
+  const button = { label: "Restart", title: `Restart ${Name}` };
+  const effect = `This replaces ${plural(Desired, "task")}, using the service's rolling update settings.`;
+  const isOfApp = App && Name.startsWith(`${App}_`) && !Mode.endsWith("job") && !Canary && !CandidateOf;
+  return isOfApp ? (
+    <ChangeButton
+      {...button}
+      route={path`/shoal/v1/apps/${App}/restart`}
+      body={() => ({ Services: [Name.slice(App.length + 1)] })}
+      confirm={
+        <p>
+          {effect} Services that depend on it with <code>restart: true</code> or <code>links</code> restart
+          too.
+        </p>
+      }
+    />
+  ) : (
+    <ActionButton
+      {...button}
+      needs="deployer"
+      done={`Restarting ${Name}`}
+      confirm={<p>{effect}</p>}
+      run={() => callAsking("POST", path`/shoal/v1/services/${ID}/restart`)}
+    />
+  );
+}
+
 function Actions({ service }: { service: ServiceRow }) {
   const { ID, Name, Mode, Desired } = service;
-  const route = path`/shoal/v1/services/${ID}`;
   return (
     <>
       {Mode === "replicated" && <Scale service={service} shortcut="s" />}
-      <ActionButton
-        label="Restart"
-        title={`Restart ${Name}`}
-        needs="deployer"
-        done={`Restarting ${Name}`}
-        confirm={<p>This replaces {plural(Desired, "task")}, using the service's rolling update settings.</p>}
-        run={() => callAsking("POST", `${route}/restart`)}
-      />
+      <Restart {...service} />
       <ActionButton
         label="Remove"
         title={`Remove ${Name}`}
