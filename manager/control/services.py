@@ -18,7 +18,7 @@ from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
 from manager.ingress.domain_ownership import check_routes
-from manager.orchestration.orchestrator.cron_jobs import check_schedule
+from manager.orchestration.orchestrator.cron_jobs import check_new_schedules, check_schedule
 from manager.orchestration.orchestrator.refresh_schedules import check_update_schedule
 from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.sidecars import owner_cycle
@@ -110,6 +110,7 @@ class Services:
     ) -> ServiceID:
         """Create a service; without a name it gets a random one."""
         auth = read_header(registry_auth)
+        check_new_schedules(spec, ())
         unnamed = not spec.name
         service_id = ServiceID(self._ids.new())
         sealed = seal_registry_auth(self._sealer, service_id, auth, spec)
@@ -149,6 +150,7 @@ class Services:
             self._check_version(service, request.version)
             wanted = request
             if not request.rolls_back:
+                check_new_schedules(request.spec, [service.spec])
                 spec = spec_from_client(self._memory, service, request.spec, request.version)
                 wanted = msgspec.structs.replace(request, spec=spec)
             changed = changed_service(self._memory, service, wanted, self._clock.now())

@@ -10,6 +10,7 @@ from manager.control.credentials import seal_registry_auth
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.view import View
 from shoal.common.clock import Clock
@@ -63,6 +64,7 @@ class SingleChanges:
     def replace_spec(self, spec: ServiceSpec, spec_version: int, service: Service) -> Service:
         if service.spec_version != spec_version:
             raise Conflict("another user has changed this since you opened it; reload it")
+        check_new_schedules(spec, [service.spec])
         return self._updated(service, spec)
 
     def pause(self, service: Service) -> Service:

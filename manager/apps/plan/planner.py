@@ -49,6 +49,7 @@ from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.member_groups import groups_of_specs, specs_after
+from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.store.commit import fold
@@ -311,6 +312,7 @@ class Planner:
 
     def _plan_service(self, service: AppService) -> ServiceStep:
         before = self._view.service_named(service.spec.name)
+        self._check_schedules(service.spec, before)
         spec = resolved(self._draft, service.spec, before)
         if own_ids := self._own_ids.get(spec.name):
             spec = with_payload_ids(spec, own_ids)
@@ -351,6 +353,12 @@ class Planner:
             depends_on=self._reruns.depends_on(service),
             credentials=self._target.intent.credentials.get(spec.name, ""),
         )
+
+    def _check_schedules(self, spec: ServiceSpec, before: Service | None) -> None:
+        if not isinstance(self._target.intent, Restore):  # a backup's specs are not new
+            versions = self._state.history.versions
+            stored = [v.services[spec.name] for v in versions if spec.name in v.services]
+            check_new_schedules(spec, [*stored, before.spec] if before else stored)
 
     def _keeping_job(self, spec: ServiceSpec, before: Service) -> ServiceSpec:
         """A project has a converted job as a service, and so may the version of a rollback."""

@@ -13,6 +13,7 @@ from manager.apps.specs.service_risks import service_risks
 from manager.apps.specs.service_specs import named, resolved
 from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.traefik_service import proxy_service
+from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.problems import Request
@@ -61,6 +62,7 @@ def preview(
 ) -> Preview:
     """Validate and simulate the spec on a copy of the cluster state."""
     try:
+        check_new_schedules(spec, [before.spec])
         update = ServiceUpdate(spec=resolved(today, spec, before), version=before.version)
         after = changed_service(today, before, update, now)
     except ClusterError as error:

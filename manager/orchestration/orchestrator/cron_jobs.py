@@ -9,7 +9,7 @@ Until a cluster from a backup has taken over, no run starts, and none is caught 
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import datetime, tzinfo
 
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import JobStatus, Service, UpdateStatus
-from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
+from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE, UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why, parse_cause
@@ -32,6 +32,7 @@ _LONGEST_SCHEDULE = 4096
 """Several times the length of a schedule that lists every value of every field."""
 _LONGEST_ZONE = 64
 _QUOTED = 100
+_WANTED = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
 _NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -113,24 +114,40 @@ def check_schedule(spec: ServiceSpec, now: datetime) -> None:
             path,
             "only jobs can have a cron schedule: use the mode replicated-job or global-job",
         )
-    if schedule != AT_UPDATES and (why := why_no_schedule(schedule, now)):
+    if schedule != AT_UPDATES and (why := why_never_due(schedule, now)):
         raise invalid(path, why)
 
 
+def check_new_schedules(spec: ServiceSpec, stored: Collection[ServiceSpec]) -> None:
+    """Refuse a user's long schedule before it is parsed, unless a `stored` spec has it."""
+    for label in (JOB_SCHEDULE, UPDATE_SCHEDULE):
+        why = why_too_long(schedule := spec.labels.get(label, ""))
+        if why and all(earlier.labels.get(label) != schedule for earlier in stored):
+            raise invalid(f"Labels.{label}", why)
+
+
 def why_no_schedule(schedule: str, now: datetime) -> str:
-    """Return why a schedule is invalid or never due; "" if it is valid."""
-    wanted = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
-    if len(schedule) > _LONGEST_SCHEDULE:
-        return (
-            f"a cron schedule may have at most {_LONGEST_SCHEDULE} characters, not"
-            f" {len(schedule)}: {wanted}"
-        )
+    """Return why a new schedule is refused; "" if it is valid."""
+    return why_too_long(schedule) or why_never_due(schedule, now)
+
+
+def why_too_long(schedule: str) -> str:
+    if len(schedule) <= _LONGEST_SCHEDULE:
+        return ""
+    return (
+        f"a cron schedule may have at most {_LONGEST_SCHEDULE} characters, not"
+        f" {len(schedule)}: {_WANTED}"
+    )
+
+
+def why_never_due(schedule: str, now: datetime) -> str:
+    """Return why a schedule of any length is invalid or never due; "" if it is valid."""
     shown = repr(schedule if len(schedule) <= _QUOTED else f"{schedule[:_QUOTED]}...")
     try:
         due = next_run(schedule, now)
     except ValueError as error:
-        return f"{shown} is not a valid cron schedule ({error}): {wanted}"
-    return f"{shown} is never due: {wanted}" if due is None else ""
+        return f"{shown} is not a valid cron schedule ({error}): {_WANTED}"
+    return f"{shown} is never due: {_WANTED}" if due is None else ""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -5,7 +5,12 @@ from datetime import datetime, timedelta
 from itertools import islice, pairwise
 
 from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
-from manager.orchestration.orchestrator.cron_jobs import due_times, next_run, why_no_schedule
+from manager.orchestration.orchestrator.cron_jobs import (
+    due_times,
+    next_run,
+    why_never_due,
+    why_too_long,
+)
 from shoal.model.apps.versions import app_of
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
@@ -18,8 +23,13 @@ _CHECKED_RUNS = 50
 
 
 def why_no_refresh(schedule: str, now: datetime) -> str:
-    """Return why a schedule is invalid or too frequent; "" if it is valid."""
-    if why := why_no_schedule(schedule, now):
+    """Return why a new schedule is refused; "" if it is valid."""
+    return why_too_long(schedule) or _why_unfit(schedule, now)
+
+
+def _why_unfit(schedule: str, now: datetime) -> str:
+    """Return why a schedule of any length is invalid or too frequent; "" if it is valid."""
+    if why := why_never_due(schedule, now):
         return why
     for last, due in islice(pairwise(due_times(schedule, now)), _CHECKED_RUNS):
         if due - last < timedelta(hours=1):
@@ -38,7 +48,7 @@ def check_update_schedule(spec: ServiceSpec, now: datetime) -> None:
         raise invalid(
             path, "only services of an app are updated: deploy it from a Compose file"
         )
-    if why := why_no_refresh(schedule, now):
+    if why := _why_unfit(schedule, now):
         raise invalid(path, why)
 
 

@@ -57,13 +57,8 @@ def test_service_with_stored_long_schedule_can_be_updated() -> None:
     service = make_service(spec=replace(make_spec(), labels=labels))
     view = tables(make_cluster(), service)
 
-    def update(**more: str):
-        spec = replace(service.spec, labels=labels | more)
-        return changed_service(view, service, ServiceUpdate(spec=spec, version=1), START)
-
-    assert update(team="a").spec.labels[UPDATE_SCHEDULE] == LONG
-    with pytest.raises(InvalidArgument, match="at most 4096"):
-        update(**{UPDATE_SCHEDULE: f"1{LONG}"})
+    request = ServiceUpdate(spec=replace(service.spec, labels=labels | {"a": "b"}), version=1)
+    assert changed_service(view, service, request, START).spec.labels[UPDATE_SCHEDULE] == LONG
 
 
 def test_backups_with_stored_long_schedule_can_get_other_settings() -> None:
