@@ -13,6 +13,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.client.api import Client
+from shoal.cli.git_job.deploy import _Rollout as JobRollout
 from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -20,6 +21,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps import AppStatus, DeployEvent, DeployRequest, Verdict
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.git.jobs import DeployCommit
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.spec.service import ServiceSpec
@@ -161,6 +163,14 @@ async def test_confirmation_that_the_manager_does_not_recognize_is_sent_once(
     with pytest.raises(FailedPrecondition, match=r"nothing was changed.*Add --yes"):
         await rollout.run(DeployRequest(document={}), PlainDisplay())
     assert (len(asked), rollout.has_begun) == (1, False)
+
+
+async def test_git_job_accepts_only_the_risk_whose_id_is_confirmed(client: Client) -> None:
+    work = DeployCommit(app="shop", branch="", commit="", token="", request_id="")
+    rollout = JobRollout(client, "shop", replace(work, confirmed=("1f",)))
+    await rollout.confirm_risks(risky("1f").unconfirmed, PlainDisplay())
+    with pytest.raises(FailedPrecondition, match="wait for an admin"):  # masked, both are alike
+        await rollout.confirm_risks(risky("2e").unconfirmed, PlainDisplay())
 
 
 async def test_risks_that_keep_changing_end_the_command(

@@ -1,6 +1,7 @@
 """Restarts, removals and edits of `replicas` do what Compose does, or say why not."""
 
 import asyncio
+import json
 
 import pytest
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import report_abilities
+from tests.unit.manager.apps.test_container_data import Nodes
 from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
 from tests.unit.manager.git.git_cluster import GitCluster, with_git
 
@@ -87,6 +89,14 @@ async def test_route_restarts_only_the_dependents_that_its_caller_may(api: GitCl
     before = {key: cluster.running(key) for key in keys}
     await api.send("POST", "shop/restart", {"Services": ["db"]}, person("dev", "deployer"))
     assert {key for key in keys if cluster.running(key) != before[key]} == {"db", "web"}
+
+
+@with_git
+async def test_route_asks_before_a_dependent_loses_its_containers_data(api: GitCluster):
+    await SettingsApp(api.shop).deploy(compose(db="", web=follows("db")))
+    api.manager.outside.ask_agent = Nodes(api.shop).answer
+    (line,) = await api.send("POST", "shop/restart", {"Services": ["db"], "Confirmed": []})
+    assert [risk["Service"] for risk in json.loads(line)["Unconfirmed"]] == ["db", "web"]
 
 
 @with_app
@@ -194,6 +204,16 @@ def test_deleting_zero_replicas_starts_one(none: str):
         assert "replica" not in app.notices
 
     with_app(test)()
+
+
+@with_app
+async def test_zero_that_an_earlier_release_has_kept_stays(app: SettingsApp):
+    await app.deploy(compose(web="scale: 0"))
+    with pytest.MonkeyPatch.context() as earlier:  # it stored the files, and started nothing
+        earlier.setattr("manager.apps.render.app.with_unset_replicas", lambda *given: given[-1])
+        await app.deploy(compose(web=""))
+    assert not (await app.deploy(compose(web=""))).changed
+    assert "`shoal scale shop/web=1`" in app.notices
 
 
 @pytest.mark.parametrize("first", ["", "deploy: {replicas: 2}"])
