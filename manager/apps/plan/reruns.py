@@ -11,6 +11,7 @@ from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import as_one_off, named
 from manager.apps.state.app_state import AppState
 from manager.lifecycle.dependencies import all_dependencies
+from manager.lifecycle.ended_services import starts_with_deploy
 from manager.lifecycle.job_reruns import has_missed_replacement, why_not_again
 from manager.orchestration.orchestrator.readiness import finished_run
 from manager.orchestration.orchestrator.slots import has_same_tasks
@@ -88,6 +89,23 @@ class Reruns:
                     f"job {key} does not run again, although {cause}: {self._why_not(job)}."
                     f" If it is needed, run `{command}`"
                 )
+        if keys := self._idle_jobs():
+            yield (
+                "a deploy without changes does not repeat what has completed. If that is"
+                f" needed, run `{shlex.join(['shoal', 'deploy', '--force-recreate', *keys])}`"
+            )
+
+    def _idle_jobs(self) -> list[str]:
+        """Return the finished jobs of a deploy that changes nothing. Compose would run them."""
+        steps = self._steps.values()
+        if self._target.deploy is None or any(s.action is not Action.KEEP for s in steps):
+            return []
+        return sorted(
+            short_name(job.spec)
+            for name, job in self._jobs.items()
+            if name in self._steps and not is_stopped(self._view, job)
+            if not starts_with_deploy(self._view, job, finished_run(self._view, job))
+        )
 
     def _why_not(self, job: Service) -> str:
         name, deploy = job.spec.name, self._target.deploy

@@ -34,11 +34,25 @@ async def test_jobs_run_again_once_their_broker_is_replaced(cluster):
     assert "job topics runs again, because this replaces broker" in cluster.notices
     assert runs(cluster) == [2, 2, 2]
     assert not (await cluster.deploy(shop("broker:2"))).changed
-    assert not cluster.notices
+    assert "runs again" not in cluster.notices
 
     assert (await cluster.rollback()).succeeded
     assert runs(cluster) == [3, 3, 3]
     assert not (await cluster.deploy(shop())).changed
+
+
+@simulated
+async def test_unchanged_deploy_names_the_step_that_runs_finished_jobs(cluster):
+    await cluster.deploy(shop())
+    assert not (await cluster.deploy(shop())).changed
+    assert cluster.notices == (
+        "a deploy without changes does not repeat what has completed. If that is needed, run"
+        " `shoal deploy --force-recreate declared never topics`"
+    )
+    broker = cluster.running("broker")
+    assert (await cluster.deploy(shop(), services=(*KINDS,), force_recreate=True)).succeeded
+    assert (runs(cluster), cluster.running("broker")) == ([2, 2, 2], broker)
+    assert "without changes" not in cluster.notices
 
 
 @simulated

@@ -40,7 +40,10 @@ async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
 
     await asyncio.sleep(60)
     assert (await cluster.deploy(SHOP)).summary == "No changes: shop is at version 1"
-    assert not cluster.notices
+    assert cluster.notices == (
+        "a deploy without changes does not repeat what has completed. If that is needed, run"
+        " `shoal deploy --force-recreate seed`"
+    )
     assert task_states(cluster, "seed") == [TaskState.COMPLETE]
     assert states(cluster) == {"seed": "completed", "web": "running"}
     assert cluster.versions() == {1: "deployed"}
