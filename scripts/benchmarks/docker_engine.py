@@ -26,7 +26,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.docker_swarm import docker_swarm
 
 MIN_MAJOR_VERSION = 28
-_UNPACKED = ROOT / "build" / "docker-engine"
+UNPACKED = ROOT / "build" / "docker-engine"
 _CREDENTIALS = struct.Struct("iII")
 
 
@@ -65,7 +65,7 @@ def swarm_host() -> Iterator[SwarmHost]:
     cluster = Cluster(sandbox_name())
     try:
         cluster.up(1, 0, "--bare")
-        with docker_swarm(cluster, _UNPACKED) as swarm:
+        with docker_swarm(cluster, UNPACKED) as swarm:
             yield SwarmHost(swarm.hosts["m1"])
     finally:
         cluster.sandbox("down")
@@ -73,9 +73,9 @@ def swarm_host() -> Iterator[SwarmHost]:
 
 def docker_version() -> str:
     """Return the version of Docker Engine, after fetching it if necessary."""
-    if not _UNPACKED.is_dir():
+    if not UNPACKED.is_dir():
         _fetch()
-    dockerd = _UNPACKED / "usr/sbin/dockerd"
+    dockerd = UNPACKED / "usr/sbin/dockerd"
     return checked_version(subprocess.check_output([dockerd, "--version"], text=True))
 
 
@@ -84,19 +84,19 @@ def checked_version(output: str) -> str:
     found = re.search(r"version ((\d+)[\d.]*)", output)
     if found is None or int(found[2]) < MIN_MAJOR_VERSION:
         raise SystemExit(
-            f"the benchmarks need Docker Engine {MIN_MAJOR_VERSION} or newer, but found "
-            f"{output.strip()!r}; delete {_UNPACKED} to fetch it again"
+            f"comparisons need Docker Engine {MIN_MAJOR_VERSION} or newer, but found "
+            f"{output.strip()!r}; delete {UNPACKED} to fetch it again"
         )
     return found[1]
 
 
 def _fetch() -> None:
-    print(f"Unpacking Docker Engine of Debian testing into {_UNPACKED}", file=sys.stderr)
-    _UNPACKED.parent.mkdir(exist_ok=True)
-    with TemporaryDirectory(dir=_UNPACKED.parent) as scratch:
+    print(f"Unpacking Docker Engine of Debian testing into {UNPACKED}", file=sys.stderr)
+    UNPACKED.parent.mkdir(exist_ok=True)
+    with TemporaryDirectory(dir=UNPACKED.parent) as scratch:
         fresh = Path(scratch, "unpacked")
         try:
             unpack_packages(["docker.io", "containerd"], fresh, release="testing")
         except FailedPrecondition as error:
             raise SystemExit(f"cannot fetch Docker Engine: {error}") from error
-        fresh.rename(_UNPACKED)
+        fresh.rename(UNPACKED)
