@@ -105,11 +105,12 @@ _SERIAL = (
     *map(_alone, (_INTEGRATION, _E2E)),
     *(replace(_pytest(part), runs_alone=True) for part in ("upgrade", "faults")),
 )
+_COMPOSE = replace(_pytest("compose"), runs_alone=True)
 _MACHINE = _pytest("machine", "--full")
 _RELEASE = (
     *(*_STATIC, _UNIT, _SIMULATION),
     *(_parallel(_INTEGRATION, workers=3), _parallel(_E2E, workers=3)),
-    *(*_SERIAL, _MACHINE),
+    *(*_SERIAL, _COMPOSE, _MACHINE),
     *map(_host, sorted((Path(__file__).parents[1] / "hosts").glob("test_*.py"))),
 )
 _CI = (
