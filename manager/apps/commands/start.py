@@ -65,14 +65,16 @@ class Start:
         needed = _with_dependencies(view, app, named, scope.followers)
         named |= {name: needed[name] for name in scope.followers if name in needed}
         self._notices = scope.notices
-        # A restart replaces the tasks of the named services anyway, and runs no job.
+        # A restart replaces the tasks of the named services anyway, and runs no job. It starts
+        # those that have ended instead, because an update fails if their work ends again.
+        ended = [name for name, service in named.items() if _has_only_ended(view, service)]
         others = [
             service
             for name, service in needed.items()
-            if not restarts or is_stopped(view, service) or name not in named
+            if not restarts or is_stopped(view, service) or name not in named or name in ended
         ]
         is_denied = partial(needs_admin, operations.checks, view)
-        asked_for = named if names and not restarts else ()
+        asked_for = ended if restarts else named if names else ()
         self._ended = choose_ended(
             view, others, asked_for, is_denied, is_whole_start=not (names or restarts)
         )
@@ -188,6 +190,15 @@ def _progress(step: ServiceStep, now: StepState) -> Progress:
     words = {"Updating": "Restarting", "Updated": "Restarted"}
     word = words.get(now.state, now.state) if step.action is Action.UPDATE else now.state
     return progress_of(short_name(step.spec), now.phase, word, now.detail)
+
+
+def _has_only_ended(view: View, service: Service) -> bool:
+    """Whether no task runs or will be replaced. A sidecar restarts with its owner instead."""
+    if is_job(service.spec) or owner_names(service.spec) or is_stopped(view, service):
+        return False
+    tasks = view.tasks_of_service(service.id)
+    found = readiness_of(view, service)
+    return bool(found.completed or found.given_up) and all(task.ended for task in tasks)
 
 
 def _with_dependencies(

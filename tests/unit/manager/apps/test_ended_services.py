@@ -238,3 +238,18 @@ async def test_privileged_service_that_has_exited_holds_up_no_deployer(shop: App
         assert [failure.service for failure in (await start(shop)).failures] == ["certbot"]
     assert "only an admin may start it" in shop.notices
     assert (len(tasks(shop, "certbot")), len(shop.running("web"))) == (1, 1)
+
+
+@pytest.mark.parametrize("names", [(), ("migrate",)])
+def test_restart_runs_a_finished_migration_once_more(names):
+    @simulated
+    async def run(shop: AppCluster):
+        document = project(web=WEB, migrate={"image": "once", **NO})
+        await shop.deploy(document)
+        assert (await restart(shop, *names)).succeeded
+        await asyncio.sleep(60)
+        ended = shop.memory.tasks_of_service(shop.service("migrate").id)
+        assert [task.status.state for task in ended] == [TaskState.COMPLETE] * 2
+        assert (await shop.deploy(document)).summary.startswith("No changes")
+
+    run()
