@@ -235,3 +235,19 @@ def test_files_outside_volumes(project):
     project.sh("web", "ls /installed", "/installed", fact="own file")
     project.do("up --force-recreate")
     project.sh("web", "ls /installed", "[status 1]", fact="own file")
+
+
+def test_volumes_from_anonymous_volume(project):
+    project.up(
+        """
+        services:
+          db: {image: app:1, volumes: [/data]}
+          backup: {image: app:1, volumes_from: [db]}
+        """,
+        says="declare a top-level volume",
+    )
+    project.edit("[/data]", "['data:/data']")
+    project.edit("services:", "volumes: {data: {}}\nservices:")
+    project.do("up")
+    project.sh("db", "echo row >/data/rows")
+    project.sh("backup", "cat /data/rows", "row")

@@ -194,3 +194,53 @@ def test_changed_network(project):
     project.edit("172.29.9", "172.29.10")  # Docker has taken the other
     project.do("up --force-recreate")  # Compose would keep the container on the old network
     project.sh("web", "hostname -i | cut -d. -f1-3", "172.29.10")
+
+
+def test_macvlan(project):
+    project.up(
+        """
+        services:
+          dns:
+            image: app:1
+            restart: always
+            ports: ["8080:80"]
+            networks: {lan: {ipv4_address: 172.30.50.53}}
+        networks:
+          lan:
+            driver: macvlan
+            driver_opts: {parent: eth0}
+            ipam: {config: [{subnet: 172.30.50.0/24, gateway: 172.30.50.254}]}
+        """,
+        says="its ports are not published",
+    )
+    route = "ip route | awk '$1 == \"default\" { print $3 }'; hostname -i"
+    project.sh("dns", route, "172.30.50.254\n172.30.50.53")
+    project.get(8080, "closed")
+    project.crash("dns")
+    project.runs(dns=(1, 2))
+    project.sh("dns", route, "172.30.50.254\n172.30.50.53")
+
+
+def test_external_network(project):
+    project.do("docker network create proxy")
+    project.up(
+        """
+        services: {web: {image: "app:1", networks: [proxy]}}
+        networks: {proxy: {external: true}}
+        """,
+        says="docker network create -d overlay --attachable proxy",
+    )
+    project.runs(web=(1, 1))
+
+
+def test_ipv6_only_network(project):
+    project.up(
+        """
+        services: {web: {image: "app:1"}}
+        networks: {default: {enable_ipv4: false, enable_ipv6: true}}
+        """,
+        says="remove this key",
+    )
+    project.edit("enable_ipv4: false", f"name: {project.app}_both")
+    project.do("up --force-recreate")
+    project.sh("web", f"{FETCH} http://[::1]/", "hello")
