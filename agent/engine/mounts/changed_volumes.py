@@ -16,7 +16,13 @@ from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import InvalidArgument
 from shoal.model.plugins import is_volume_plugin
-from shoal.model.volumes.option_changes import can_change, follows_tasks, is_tmpfs, tmpfs_size
+from shoal.model.volumes.option_changes import (
+    can_change,
+    follows_tasks,
+    is_bind,
+    is_tmpfs,
+    tmpfs_size,
+)
 
 
 def as_of_task(volume: Volume, record: Record, directory: Path) -> Volume | None:
@@ -45,8 +51,8 @@ def mount_for_task(volumes: Volumes, volume: Volume) -> None:
         Path(volume.mountpoint).parent.mkdir(mode=0o700, exist_ok=True)
         Path(volume.mountpoint).mkdir(exist_ok=True)
         volumes.mount(volume)
-        if "rbind" in volume.options.get("o", "").split(","):
-            # Otherwise its unmount would reach the mounts below the source.
+        if is_bind(volume.options):
+            # Otherwise its unmount would reach the mounts below the source, also later ones.
             libc.mount(None, volume.mountpoint, libc.MS_SLAVE | libc.MS_REC)
     volumes.record_options(volume.name, volume.options)
 

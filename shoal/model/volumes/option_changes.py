@@ -20,8 +20,8 @@ def can_change(old: Options, new: Options) -> bool:
     Only NFS and CIFS can replace each other: other types count as host mounts, which the
     services of deployers may not use.
     """
-    if _is_bind(old) or _is_bind(new):
-        return _is_bind(old) and _is_bind(new)
+    if is_bind(old) or is_bind(new):
+        return is_bind(old) and is_bind(new)
     if is_tmpfs(old):
         return _without_size(old) == _without_size(new)
     types = {options.get("type", "") for options in (old, new)}
@@ -35,7 +35,7 @@ def follows_tasks(of_volume: Mapping[str, str], of_mount: Mapping[str, str]) -> 
 
 
 def is_tmpfs(options: Options) -> bool:
-    return options.get("type") == "tmpfs" and not _is_bind(options)
+    return options.get("type") == "tmpfs" and not is_bind(options)
 
 
 def tmpfs_size(options: Options) -> str:
@@ -43,7 +43,7 @@ def tmpfs_size(options: Options) -> str:
     return ["size=50%", *(flag for flag in _flags(options) if flag.startswith("size="))][-1]
 
 
-def _is_bind(options: Options) -> bool:
+def is_bind(options: Options) -> bool:
     return not {"bind", "rbind"}.isdisjoint(_flags(options))
 
 

@@ -8,8 +8,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from agent.disk.tree_removal import remove_tree
+from agent.engine.mounts.changed_volumes import mount_for_task
+from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint, Record
 from agent.volumes.local_driver import Volumes
@@ -193,3 +196,25 @@ async def test_busy_volume_keeps_its_files_and_holds_no_other_volume(volumes: Vo
     finally:
         os.close(held)
         await mounts.unmount(record)
+
+
+@pytest.mark.parametrize("flag", ["bind", "rbind"])
+def test_own_mount_of_a_task_ends_without_a_later_submount_of_its_source(
+    volumes: Volumes, tmp_path: Path, flag: str
+) -> None:
+    (source := tmp_path / "source").mkdir()
+    libc.mount("none", source, 0, "tmpfs", "")
+    try:
+        subprocess.run(["mount", "--make-rshared", source], check=True)
+        volume = volumes.ensure("v", options={"type": "none", "o": flag, "device": str(source)})
+        own = tmp_path / "parts/gone-volume0"
+        mount_for_task(volumes, replace(volume, mountpoint=str(own)))
+        (source / "disk").mkdir()
+        libc.mount("none", source / "disk", 0, "tmpfs", "")
+        (source / "disk/kept").touch()
+        assert (own / "disk/kept").exists()
+        PreparedMounts(own.parent).unmount_orphans(())
+        assert (source / "disk/kept").exists()
+        assert not os.listdir(own.parent)
+    finally:
+        libc.detach_mount(source)
