@@ -23,6 +23,7 @@ import shutil
 import stat
 import sys
 import tarfile
+import tempfile
 import zlib
 from datetime import UTC, datetime
 from itertools import islice
@@ -273,7 +274,8 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     os.chdir(request["path"])
     in_place = None
     if request.get("in_place"):  # a mounted file may be writable in a read-only directory
-        in_place = InPlace(request.get("owner"), request["mounts"], request.get("hidden", ()))
+        hidden, spool = request.get("hidden", ()), request["spool"]
+        in_place = InPlace(request.get("owner"), request["mounts"], hidden, spool)
     elif os.statvfs(".").f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
     directories: list[tarfile.TarInfo] = []
@@ -415,6 +417,9 @@ def main() -> NoReturn:
     sys.setrecursionlimit(_MAX_RECURSION)
     tarfile.pwd = tarfile.grp = None  # type: ignore[attr-defined]  # no name service in there
     try:
+        if request.get("in_place"):  # beside the root, which may be read-only
+            beside = os.path.dirname(request["root"])
+            request["spool"] = tempfile.TemporaryFile(dir=beside)  # noqa: SIM115 - until the end
         confine(
             request["root"],
             request["mounts"],

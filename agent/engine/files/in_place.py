@@ -27,6 +27,8 @@ class InPlace:
         user: the container's user and group, if it has one.
         mounts: each with `destination` and `rw`.
         hidden: the paths of secrets and configs that are not mounted here.
+        spool: a file without a name, which takes the content for a mounted file until all of
+            it has arrived.
     """
 
     def __init__(
@@ -34,7 +36,9 @@ class InPlace:
         user: Sequence[int] | None,
         mounts: Sequence[Mapping[str, Any]],
         hidden: Sequence[str],
+        spool: IO[bytes],
     ) -> None:
+        self._spool = spool
         self._user = (user[0], user[1]) if user and user[0] else None
         self._is_writable = {
             posixpath.realpath(mount["destination"]): mount["rw"] for mount in mounts
@@ -56,14 +60,24 @@ class InPlace:
                 " If the source is a symlink, add -L"
             )
         if self._is_writable[path]:
-            with open(path, "wb") as file:
-                shutil.copyfileobj(content, file)
+            self._write(path, content)
         elif not _has_content(path, content):  # a copied directory may have it, unchanged
             raise NotReplaceable(
                 f"{path} is mounted read-only: change its source and deploy, or mount it"
                 " writable"
             )
         return True
+
+    def _write(self, path: str, content: IO[bytes]) -> None:
+        """Change the file only when the client is done: it may fail, or read this very file."""
+        self._spool.seek(0)
+        shutil.copyfileobj(content, self._spool)
+        self._spool.truncate()
+        self._spool.seek(0)
+        if not _has_content(path, self._spool):
+            self._spool.seek(0)
+            with open(path, "wb") as file:
+                shutil.copyfileobj(self._spool, file)
 
     def fit(self, member: tarfile.TarInfo) -> None:
         """Give a member the owner of what it replaces, or else one that lets the app write."""

@@ -149,3 +149,23 @@ def test_unpack_in_place_leaves_the_mount_point_of_a_secret(tmp_path):
     write_files(tmp_path, {"run/key": ""})
     assert "is a secret" in unpack(tmp_path, {"run/key": "new"}, hidden=["/run/key"])
     assert not (tmp_path / "run/key").read_text()
+
+
+def test_interrupted_copy_leaves_a_mounted_file_as_it_was(tmp_path):
+    request = {"path": "/etc", "mounts": file_mount(tmp_path, rw=True), "in_place": True}
+    process = start(tmp_path / "root", do="unpack", no_overwrite=True, **request)
+    _, outcome = finish(process, archive_of({"app.conf": "n" * 400_000})[:300_000])
+    assert "not a valid tar file" in outcome["message"]
+    assert (tmp_path / "host.conf").read_text()[:20] == "the old text"
+
+
+def test_mounted_file_that_is_the_source_of_the_copy_stays(tmp_path):
+    request = {"path": "/etc", "mounts": file_mount(tmp_path, rw=True), "in_place": True}
+    (source := tmp_path / "host.conf").write_text(text := "n" * 4_000_000)
+    before = source.stat().st_mtime_ns
+    process = start(tmp_path / "root", do="unpack", no_overwrite=True, **request)
+    with process, tarfile.open(fileobj=process.stdin, mode="w|") as archive:
+        archive.add(source, "app.conf")
+        archive.close()
+        assert finish(process)[1] == {}
+    assert (source.read_text() == text, source.stat().st_mtime_ns) == (True, before)
