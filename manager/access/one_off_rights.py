@@ -9,10 +9,11 @@ from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
 
 
 def with_origins(view: View, changes: Sequence[Change]) -> Sequence[Change]:
-    """Return the changes to check: a new run counts as a write of its origin.
+    """Return the changes to check: a new or started run counts as a write of its origin.
 
     So a deployer may run a service that has secrets, but not one that has privileges. Only the
     route for runs creates a `OneOff`, and it adds nothing but a command, a user and variables.
@@ -23,7 +24,27 @@ def with_origins(view: View, changes: Sequence[Change]) -> Sequence[Change]:
         for copy, identity in _copies(changes)
         if (origin := view.service(identity)) is not None
     }
-    return [origins.get(change.object.id, change) for change in changes] if origins else changes
+    started = [Update(origin) for origin in _started(view, changes)]
+    if not (origins or started):
+        return changes
+    return [*(origins.get(change.object.id, change) for change in changes), *started]
+
+
+def _started(view: View, changes: Sequence[Change]) -> Iterator[Service]:
+    """Yield the origins of the runs that are let start, which another user may have created."""
+    for change in changes:
+        if isinstance(run := change.object, OneOff) and run.may_start:
+            before = view.keyed(OneOff, run.id.partition("/")[2])
+            if before and not before.may_start and (origin := view.service(run.origin)):
+                yield origin
+
+
+def origin_spec(view: View, spec: ServiceSpec) -> ServiceSpec | None:
+    """Return the spec of the service whose volumes and secrets a one-off task has."""
+    origin = (
+        view.service_named(spec.labels[RUN_OF_LABEL]) if RUN_OF_LABEL in spec.labels else None
+    )
+    return origin.spec if origin else None
 
 
 def _copies(changes: Sequence[Change]) -> Iterator[tuple[str, ServiceID]]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
-from manager.access.one_off_rights import check_not_disguised, with_origins
+from manager.access.one_off_rights import check_not_disguised, origin_spec, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.admission.app_write_checks import AppLimits
 from manager.admission.host_resources import HostResources
@@ -321,7 +321,12 @@ class StoreLimits:
     async def _shared_privileges(
         self, view: View, spec: ServiceSpec, holder: Caller = SHOAL
     ) -> list[str]:
-        for other in linked_specs(view, spec):
+        # A one-off task may lack its origin's namespaces, but has its volumes and secrets.
+        origin = origin_spec(view, spec)
+        for other in (
+            *linked_specs(view, spec),
+            *(linked_specs(view, origin) if origin else ()),
+        ):
             if found := await self._own_privileges(ungranted(self._view, holder, other)):
                 return [f"a namespace with service {other.name}, which has {found[0]}"]
         return []

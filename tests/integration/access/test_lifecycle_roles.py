@@ -4,6 +4,9 @@ import json
 
 import pytest
 
+from manager.apps.commands.runs import Runs
+from shoal.common.clock import SystemClock
+from shoal.model.api.app_lifecycle import CopyRequest
 from shoal.model.stack_labels import APP_LABEL
 from tests.integration.access.test_roles import BIND, service
 from tests.unit.manager.api.control_loop import control_loop
@@ -59,3 +62,22 @@ async def test_deployer_runs_a_service_with_a_secret_but_cannot_copy_it_by_hand(
     assert (await port.ask("POST /services/create", deployer, spec | {"Name": "copy"}))[
         0
     ] == 403
+
+
+async def test_deployer_cannot_use_an_admins_copy_of_a_privileged_sidecar(port):
+    await create(port, "admin", Mounts=BIND)
+    labels = {APP_LABEL: "shop", "shoal.run.pid": "service:shop_admin"}
+    await port.as_root(
+        "POST /services/create", service() | {"Name": "shop_s", "Labels": labels}
+    )
+    runs = Runs(port.manager.operations, SystemClock(), None, "shop")
+    copy = await runs.create_for_copy(CopyRequest(service="s", slot=1))
+    deployer, shown = (
+        await port.certificate("deployer"),
+        await port.root.get(f"/services/{copy.id}"),
+    )
+    update = f"POST /services/{copy.id}/update?version={shown['Version']['Index']}"
+    for request in (update, f"POST {APP}/runs/{copy.id}/start"):
+        status, answer = await port.ask(request, deployer, shown["Spec"])
+        assert status == 403, request
+        assert "the host mount /srv" in answer["message"]
