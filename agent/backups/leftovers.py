@@ -8,7 +8,7 @@ from pathlib import Path
 from agent.backups.pauses import resume_left_over
 from agent.engine.engine import Engine
 from shoal.common.linux import libc
-from shoal.model.errors import NotFound
+from shoal.model.errors import Conflict, NotFound
 
 RESTORE_LABEL = "shoal.backup.loading"
 """Container label that Shoal sets (`ID`): The temporary container that [loads a
@@ -28,6 +28,8 @@ async def remove_loader(engine: Engine, restore: str) -> None:
         if container.record.config.labels.get(RESTORE_LABEL) == restore:
             with suppress(NotFound):
                 await engine.remove(container.id, force=True, volumes=True)
+            for mount in container.record.mounts:
+                await asyncio.to_thread(_remove_staged, engine, mount.name)
     await asyncio.to_thread(_unmount, secrets_directory(engine, restore))
 
 
@@ -41,6 +43,14 @@ async def remove_leftovers(engine: Engine) -> None:
     for restore in {*labelled, *(path.name.split("-")[1] for path in mounted)}:
         if restore.isalnum():
             await remove_loader(engine, restore)
+
+
+def _remove_staged(engine: Engine, name: str) -> None:
+    """Remove an unclaimed anonymous volume. One that is mounted by name outlasts its container."""
+    volumes = engine.volumes
+    if volumes.is_adoptable(name) and name not in volumes.outdated:
+        with suppress(NotFound, Conflict):
+            volumes.remove(name, engine.users_of)
 
 
 def _unmount(directory: Path) -> None:

@@ -111,7 +111,9 @@ class ContainerRemover:
         if any(other.damage for other in self._registry):  # it may use them too
             return
         # As in Docker, an anonymous volume that was mounted by its name belongs to others.
-        named = {mount.source for mount in container.record.host_config.mounts}
+        host = container.record.host_config
+        named = {mount.source for mount in host.mounts}
+        named.update(bind.partition(":")[0] for bind in host.binds or ())
         for mount in container.record.mounts:
             if mount.type != "volume" or mount.name in named or self.users_of(mount.name):
                 continue

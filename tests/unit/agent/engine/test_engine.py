@@ -10,11 +10,13 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
+from agent.backups.leftovers import RESTORE_LABEL, remove_loader
 from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine, EngineSettings
+from agent.engine.records import MountPoint
 from agent.images.image import Image, ImageConfig
 from agent.images.store import ImageStore
 from agent.network.host_network import HostNetwork
@@ -22,7 +24,7 @@ from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.query import Filters
-from shoal.model.container import ContainerCreate
+from shoal.model.container import ContainerConfig, ContainerCreate, HostConfig, Mount
 from shoal.model.errors import Internal, InvalidArgument, NotFound, Unavailable
 from tests.containers import make_container, make_record
 from tests.doubles.node import engine_links
@@ -158,3 +160,39 @@ async def test_event_loop_runs_between_the_creations_of_many_containers(
             await asyncio.sleep(0)
             counts.add(len(engine.registry))
     assert counts == set(range(3, 14))
+
+
+def add_user(engine: Engine, directory: Path, volume: str, **fields: object) -> None:
+    mounts = (MountPoint(type="volume", name=volume, destination="/x"),)
+    record = make_record("d" * 64, name="d", status="exited", mounts=mounts, **fields)
+    engine.registry.add(make_container(directory, record))
+
+
+@pytest.mark.parametrize("flag", ["", "-v", "--mount"])
+async def test_removal_keeps_only_an_anonymous_volume_that_was_mounted_by_name(
+    engine: Engine, tmp_path: Path, flag: str
+) -> None:
+    name = engine.volumes.ensure().name
+    host = {
+        "": HostConfig(),
+        "-v": HostConfig(binds=(f"{name}:/x",)),
+        "--mount": HostConfig(mounts=(Mount(type="volume", source=name, target="/x"),)),
+    }
+    add_user(engine, tmp_path, name, host_config=host[flag])
+    await engine.remove("d" * 64, volumes=True)
+    assert (name in engine.volumes) == bool(flag)
+
+
+@pytest.mark.parametrize("kind", ["staged", "claimed", "named"])
+async def test_agent_removes_only_the_staged_volume_of_an_interrupted_restore(
+    engine: Engine, tmp_path: Path, kind: str
+) -> None:
+    name = engine.volumes.ensure("data" * (kind == "named")).name
+    if kind == "claimed":
+        engine.volumes.claim(name, "restore")
+    host = HostConfig(mounts=(Mount(type="volume", source=name, target="/x"),))
+    config = ContainerConfig(labels={RESTORE_LABEL: "abc"})
+    add_user(engine, tmp_path, name, host_config=host, config=config)
+    await remove_loader(engine, "abc")
+    assert len(engine.registry) == 3
+    assert (name in engine.volumes) == (kind != "staged")
