@@ -3,15 +3,19 @@
 import contextlib
 import shutil
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
+from shoal.cli.watch.containers import Container
 from shoal.cli.watch.rules import watch_rules
+from shoal.cli.watch.snapshots import Changes
 from shoal.cli.watch.watcher import Deployment, Running, ServiceWatcher
 from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.project_files import project_of, write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -107,3 +111,22 @@ async def test_sync_restart_and_exec_actions_reach_every_replica(
             "styles/a.css 1000 0",
         ]
     )
+
+
+@pytest.mark.release
+async def test_sync_leaves_files_with_an_app_that_changes_its_user(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    script = "mkdir /tmp/app; touch /tmp/app/old; chown -R 911 /tmp/app; exec sleep 1000"
+    container = cluster.docker("m1", "run", "-d", "--init", "busybox", "sh", "-c", script)
+    owners = partial(cluster.run, "m1", "exec", container, "sh", "-c", "stat -c%u /tmp/app/*")
+    files = {"compose.yaml": _FILES["compose.yaml"], "src/old": "edited", "src/new": ""}
+    url, project = cluster.hosts["m1"]["docker_host"], project_of(tmp_path, files)
+    try:
+        eventually(owners, lambda done: done.stdout == "911\n")
+        async with contextlib.aclosing(Client(url, url.removeprefix("unix://"))) as client:
+            rule = watch_rules(project, ["web"])[0]
+            await Container(client, container, print).sync(rule, Changes([], ["old", "new"]))
+        assert owners().stdout.split() == ["911", "911"]
+    finally:
+        cluster.docker("m1", "rm", "-f", container)

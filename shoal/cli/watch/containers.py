@@ -43,7 +43,7 @@ class Container:
             directory = await self._nearest_directory(posixpath.commonpath(parents))
             while waiting:
                 archive = await asyncio.to_thread(_pack, rule, waiting, directory)
-                query = {"path": directory, "copyUIDGID": "1"}
+                query = {"path": directory, "copyUIDGID": "1", "inPlace": "1"}
                 await self._client.send(
                     "PUT", f"{self._path}/archive", body=archive, query=query
                 )
