@@ -131,3 +131,28 @@ def test_share_is_mounted_with_the_corrected_login(hosts: Cluster, tmp_path: Pat
         assert f"username={user},password=********" in said
         assert "hush" not in said
     hosts.docker("m1", "stack", "rm", "login")
+
+
+def test_copy_reaches_host_path_and_changed_volume_unless_their_node_is_down(
+    hosts: Cluster, tmp_path: Path
+) -> None:
+    write_files(tmp_path, {"old/name": "old", "new/name": "new", "host/name": "", "one": ""})
+    (source := tmp_path / "name").write_text("copied")
+    volumes = ["data:/data", f"{tmp_path}/host:/host", f"{tmp_path}/one:/one"]
+    service = on("node.hostname==w1") | {"volumes": volumes}
+    for device in ("old", "new"):
+        deploy(hosts, tmp_path / "files", {"a": service}, bind(tmp_path / device))
+    shoal(hosts, "m1", "app", "stop", "files", "--yes")
+    for target in ("/data/", "/host/", "/one"):
+        assert "on w1" in shoal(hosts, "m1", "cp", str(source), f"files/a:{target}")
+    found = [(tmp_path / n).read_text() for n in ("old/name", "new/name", "host/name", "one")]
+    assert found == ["old", "copied", "copied", "copied"]
+    assert str(tmp_path) not in Path(f"/proc/{hosts.pids('w1')['agent']}/mountinfo").read_text()
+
+    hosts.reboot("w1", stays_off=True)
+    eventually(partial(hosts.node_state, "m1", "w1"), lambda state: state.lower() == "down")
+    assert "w1, which is down" in shoal(
+        hosts, "m1", "cp", str(source), "files/a:/host", status=1
+    )
+    hosts.sandbox("start", "w1")
+    hosts.docker("m1", "stack", "rm", "files")

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import signal
 import subprocess
 import tarfile
 
@@ -171,3 +172,27 @@ def test_run_of_an_inactive_profile_names_a_deploy_that_works(laptop, service):
     laptop.run(*step_in(message, "shoal deploy"))
     assert laptop.run("run", service, "echo", "ran")[0] == "ran\n"
     assert "not deployed" not in laptop.refusal("run", "tol")
+
+
+def test_advised_step_ends_a_copy_whose_client_hangs(cluster, laptop):
+    laptop.run("app", "stop", APP, "--yes")
+    with laptop.start("cp", "-", f"{APP}:/data", stdin=subprocess.PIPE) as copy:
+        try:
+            copy.stdin.buffer.write(tarfile.TarInfo("hung").tobuf() * 400)
+            copy.stdin.flush()
+            copy.send_signal(signal.SIGSTOP)
+            said = "".join(laptop.run("app", "start", f"{APP}/{APP}", status=1))
+            cluster.docker("m1", *step_in(said, "docker service rm"))
+            laptop.run("app", "start", f"{APP}/{APP}")
+        finally:
+            copy.kill()
+
+
+def test_killed_copy_frees_the_service(cluster, laptop):
+    laptop.run("app", "stop", APP, "--yes")
+    with laptop.start("cp", "-", f"{APP}:/data", stdin=subprocess.PIPE) as copy:
+        copy.stdin.buffer.write(tarfile.TarInfo("killed").tobuf() * 400)
+        copy.stdin.flush()
+        copy.kill()
+    eventually(lambda: "-cp-" not in cluster.docker("m1", "service", "ls"))
+    laptop.run("app", "start", f"{APP}/{APP}")

@@ -81,7 +81,7 @@ def _check_no_server_run(view: View, service: Service) -> None:
     if run := server_run(view, service):
         raise FailedPrecondition(
             f"the one-off task {run} uses the data of {short_name(service.spec)}: wait for"
-            " that `shoal cp`, or end that `shoal run` first"
+            f" that `shoal cp` or `shoal run`, or end it with `docker service rm {run}`"
         )
 
 
