@@ -46,7 +46,7 @@ async def remove_leftovers(engine: Engine) -> None:
 
 
 def _remove_staged(engine: Engine, name: str) -> None:
-    """Remove an unclaimed anonymous volume. One that is mounted by name outlasts its container."""
+    """Remove an unclaimed anonymous volume: mounted by name, it outlasts its container."""
     volumes = engine.volumes
     if volumes.is_adoptable(name) and name not in volumes.outdated:
         with suppress(NotFound, Conflict):
