@@ -46,3 +46,13 @@ async def test_deployer_cannot_change_a_share(app: SettingsApp):
     refused = pytest.raises(PermissionDenied, match="driver options")
     with acting_as(replace(DEPLOYER, role="deployer")), refused:
         await app.deploy(MEDIA.replace("//nas/media", "//nas/private"))
+
+
+@with_app
+async def test_new_password_in_a_variable_names_the_deploy_that_applies_it(app: SettingsApp):
+    await corrected(app)
+    await app.set(PASSWORD="hush-3")
+    assert "which only `shoal deploy` changes" in app.notices
+    await app.deploy(MEDIA)
+    [mount] = app.container("web").mounts
+    assert mount.volume_options.driver_config.options["o"] == "password=hush-3"
