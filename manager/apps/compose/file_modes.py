@@ -77,7 +77,7 @@ def with_file_modes(
     mounts = [
         mount
         for mount in _mounts(service, stored, local)
-        if not mount.is_old and (mount.file.path or mount.earlier)
+        if not mount.is_old and (mount.local or mount.earlier)
     ]
     if not mounts:
         return service

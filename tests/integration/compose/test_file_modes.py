@@ -139,3 +139,11 @@ async def test_directory_becomes_one_secret_for_each_file(app: SettingsApp):
         await edit(app, "[key, other]", "[{source: key, target: /tls}]")
     await app.deploy(compose, FILES | {"tls/a.pem": "new"})
     assert app.secrets("db") == {"key/a.pem": b"new"}
+
+
+@with_app
+async def test_mounts_of_an_old_client_keep_their_form_for_a_new_one(app: SettingsApp):
+    await app.deploy(SHOP, FILES)
+    assert not (await app.deploy(SHOP, FILES, file_modes=OF_SERVER)).changed
+    assert modes(app) == EARLIER
+    assert "a Shoal before 0.6 mounted it" in app.notices
