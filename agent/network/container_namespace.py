@@ -126,9 +126,10 @@ def prefer_ipv4_loopback(container_channel: Channel, interfaces: Sequence[Interf
     address still works.
     """
     if {interface.network for interface in interfaces if interface.ipv6} == {GWBRIDGE}:
-        container_channel.apply(
-            [route_requests.new_address(_LOOPBACK, "::1/128", deprecated=True)]
-        )
+        with contextlib.suppress(PermissionError):  # the host turns IPv6 off for loopback
+            container_channel.apply(
+                [route_requests.new_address(_LOOPBACK, "::1/128", deprecated=True)]
+            )
 
 
 def _finish_activation(channel: Channel, links: Sequence[str]) -> None:
