@@ -169,3 +169,42 @@ def test_mounted_sockets_work_after_shoal_was_stopped_and_started(hosts: Cluster
         eventually(partial(prune, "read.sock"), lambda said: "read-only" in said)
     assert hosts.run("w1", "exec", container, "chmod", "666", "/all.sock").returncode
     hosts.docker("w1", "rm", "-f", container)
+
+
+def test_socket_that_cannot_be_renewed_is_a_problem_until_the_restart(hosts: Cluster) -> None:
+    docker, socket = partial(hosts.docker, "w1"), hosts.run_directory("w1") / "docker.sock"
+    flags = ("-d", "--name=covered", "--stop-signal=KILL", "--privileged", f"-v{socket}:/d/api")
+    docker("run", *flags, "busybox", "sleep", "600")
+    docker("exec", "covered", "mount", "-t", "tmpfs", "none", "/d")
+    hosts.sandbox("stop", "w1")
+    hosts.sandbox("start", "w1")
+
+    def problems() -> str:
+        return "".join(map(Path.read_text, (socket.parent / "problems").glob("*")))
+
+    eventually(problems, lambda text: "docker restart covered" in text)
+    docker("restart", "covered")
+    eventually(problems, lambda text: "covered" not in text)
+    docker("rm", "-f", "covered")
+
+
+def test_image_with_as_many_layers_as_docker_allows_gets_the_marker(
+    hosts: Cluster, tmp_path: Path
+) -> None:
+    steps = "".join(f"COPY Dockerfile /{number}\n" for number in range(124))
+    (tmp_path / "Dockerfile").write_text(f"FROM busybox\n{steps}")
+    docker = partial(hosts.docker, "m1")
+    docker("build", "-q", "-tdeep", str(tmp_path))
+    assert docker("inspect", "-f", "{{len .RootFS.Layers}}", "deep") == "125"
+    assert docker("run", "--rm", "deep", "sh", "-c", f"test -e /0 && {LOOK}") == "with"
+
+
+def test_volume_that_is_a_mount_keeps_its_users_outside_of_it(
+    hosts: Cluster, tmp_path: Path
+) -> None:
+    docker = partial(hosts.docker, "m1")
+    docker("volume", "create", "-otype=none", "-oo=bind", f"-odevice={tmp_path}", "bound")
+    for _ in range(2):
+        assert docker("run", "--rm", "-vbound:/v", "busybox", "sh", "-c", LOOK) == "with"
+    docker("volume", "rm", "bound")
+    assert not list(tmp_path.iterdir())

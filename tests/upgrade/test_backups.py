@@ -44,6 +44,8 @@ def check_restored(cluster: Cluster, host: str) -> None:
     (task,) = eventually(lambda: cluster.containers_on(host, "web"), bool)
     assert cluster.docker(host, "exec", task, "cat", "/run/secrets/key") == "sealed"
     assert in_volume(cluster, host, "cat /data/row") == "kept"
+    assert ".dockerenv" not in cluster.docker(host, "exec", task, "ls", "-a", "/")
+    assert ".dockerenv" not in in_volume(cluster, host, "ls -a /")
 
 
 @since_second
