@@ -56,7 +56,8 @@ class VolumeArchiveHandlers:
 
     def add_routes(self, router: Router) -> None:
         for route, handler in handlers_of(self):
-            router.bind(route, partial(self._on_its_node, handler))
+            is_of_one = route is not shoal_routes.VOLUME_DOCKERENV
+            router.bind(route, partial(self._on_its_node, handler) if is_of_one else handler)
 
     async def _on_its_node(self, handler: Handler, call: Call) -> web.StreamResponse:
         check_volume(call.text("name"), "", {})
@@ -71,7 +72,8 @@ class VolumeArchiveHandlers:
     @handles(shoal_routes.VOLUME_DOCKERENV)
     async def dockerenv_users(self, call: Call) -> web.StreamResponse:
         users = await self._engine.dockerenv.users(call.texts("name"))
-        return call.json(VolumeUsers(volumes=users))
+        paths = self._engine.dockerenv.paths.of(call.texts("path"))
+        return call.json(VolumeUsers(volumes={**users, **paths}))
 
     @handles(shoal_routes.VOLUME_SEED_STATE)
     async def seed_state(self, call: Call) -> web.StreamResponse:

@@ -58,6 +58,7 @@ from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
+from agent.engine.path_users import PathUsers
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.engine.restart_counts import RestartCounts
@@ -175,7 +176,9 @@ class Engine:
         self.log_forwarding = LogForwarding(self.logs, self.plugins, links.run_loop)
         self.lifecycle = self._new_lifecycle()
         self.replicated = ReplicatedVolumes(volumes, self.registry, self.lifecycle, clock)
-        self.dockerenv = DockerenvChoice(volumes, self.plugins.records, self.replicated)
+        self.dockerenv = DockerenvChoice(
+            volumes, self.plugins.records, self.replicated, PathUsers(state, files)
+        )
         self._creator = self._new_creator(state)
         self.container_files = ContainerFiles(self._preparer, images)
         self.data_watch = DataWatch(self.registry, volumes, images.layers, clock)
@@ -314,6 +317,7 @@ class Engine:
                 await asyncio.to_thread(container_remove.delete_leftovers, container_directory)
                 continue
             self._restore(loaded)
+        await self.dockerenv.adopt(self.registry)
         await asyncio.to_thread(
             keep_lost_volumes, self.registry, self.volumes, self.damaged_files
         )

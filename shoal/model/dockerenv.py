@@ -32,7 +32,8 @@ _WITHOUT = "!"
 Users = Mapping[str, bool]
 """The services that have mounted a volume, and whether each had `/.dockerenv` then.
 
-A new volume has none. Where code has None instead, an earlier release made the volume.
+A new volume has none. Where code has None instead, an earlier release made the volume. A host
+path has users too, and stands among volumes under its absolute name.
 """
 
 
@@ -42,7 +43,7 @@ class Default(StrEnum):
     WITHOUT = ""
     UNLESS_OLD_VOLUME = "new"
     WITH = "always"
-    """For a service that began with data in host paths alone, which have no `Users`."""
+    """For a service that began with data in host paths alone, whose `Users` do not travel."""
 
 
 class ServiceDockerenv(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -63,13 +64,13 @@ class AppDockerenv(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeUsers(FullJSON, frozen=True, kw_only=True):
-    """A node's response: the `Users` of those requested volumes that it has and can read."""
+    """A node's response: the `Users` of those requested volumes and paths that it knows."""
 
     volumes: Mapping[str, Users | None] = field(default_factory=dict)
 
 
 class Verdict(NamedTuple):
-    """`old_volume` is the volume because of which a new container lacks the file, if any."""
+    """`old_volume` is the volume or path because of which a new container lacks the file."""
 
     has_file: bool
     old_volume: str = ""
@@ -88,7 +89,20 @@ def requested(labels: Mapping[str, str]) -> bool | None:
 
 
 def decide(user: str, default: Default, volumes: Mapping[str, Users | None]) -> Verdict:
-    """Decide for a container without the label. Its service's own data counts most."""
+    """Decide for a container without the label. Its service's own data counts most.
+
+    Host paths can only withhold the file: their users outlast a removal and a restore.
+    """
+    named = {name: users for name, users in volumes.items() if not _is_path(name)}
+    verdict = _decide(user, default, named)
+    return _decide(user, default, volumes) if verdict.has_file else verdict
+
+
+def _is_path(name: str) -> bool:
+    return name.startswith("/")
+
+
+def _decide(user: str, default: Default, volumes: Mapping[str, Users | None]) -> Verdict:
     known = {
         name: users[user]
         for name, users in volumes.items()
@@ -164,4 +178,6 @@ def restore_warnings(volume: str, before: Users | None, after: Users | None) -> 
 
 
 def old_volume_reason(volume: str) -> str:
+    if _is_path(volume):
+        return f"host path {volume} was used without one, as before Shoal 0.6"
     return f"volume {volume} was made or used without one, as before Shoal 0.6"

@@ -11,6 +11,7 @@ JOURNAL = "agent.json"
 MACHINE = "machine.json"
 SHARES = "shares.json"
 PLUGIN_LISTS = "plugin-lists.json"
+DOCKERENV_PATHS = "dockerenv-paths.json"
 
 CONTAINERS, CONTAINER = "containers", "container.json"
 NETWORKS = "networks"
@@ -24,6 +25,7 @@ JSON_OBJECTS = (
     MACHINE,
     SHARES,
     PLUGIN_LISTS,
+    DOCKERENV_PATHS,
     f"{NETWORKS}/**/{ANY_ID}.json",
     f"{PLUGINS}/{ANY_ID}/{PLUGIN}",
     f"{PLUGIN_VOLUMES}/{ANY_ID}.json",

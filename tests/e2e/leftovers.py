@@ -175,7 +175,7 @@ def _processes(directory: Path, netns: str) -> list[str]:
 
 
 def _folders(directory: Path) -> list[str]:
-    """List the host's files, except the store and the logs of ended tasks."""
-    kept = (("state", "etcd"), ("state", "task-logs"))
+    """List the host's files, except the store, the logs of ended tasks and their host paths."""
+    kept = (("state", "etcd"), ("state", "task-logs"), ("state", "dockerenv-paths.json"))
     found = (path.relative_to(directory) for path in paths_under(directory))
     return sorted(str(path) for path in found if path.parts[:2] not in kept)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
 from tests.polling import eventually
@@ -104,6 +105,12 @@ def test_bad_version_is_rolled_back_and_a_preview_is_promoted(folder: Folder) ->
     assert ask(cluster, query) == "200 2"
     assert (ask(cluster), tasks(cluster)) == ("200 1", old_tasks)
     assert "web-canary.1" in folder.shoal("logs", "canary")
+    ((host, name),) = (
+        (host, name)
+        for host in cluster.hosts
+        for name in cluster.docker(host, "ps", "-q", f"-flabel={CANDIDATE_OF_LABEL}").split()
+    )
+    cluster.docker(host, "exec", name, "ls", "/.dockerenv")
     folder.shoal("promote", "canary")
     assert ask(cluster) == "200 2"
     eventually(partial(services, cluster), lambda names: names == ["canary_web"])

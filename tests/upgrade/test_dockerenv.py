@@ -1,6 +1,7 @@
 """What 0.5.0 has run, made or backed up gets no `/.dockerenv` unasked."""
 
 import json
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,11 @@ class Site:
         done = self.cluster.run("m1", *words)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
+
+    def compose(self, *words: str) -> str:
+        host = f"--host={self.cluster.hosts['m1']['docker_host']}"
+        command = (tool("docker-compose"), host, "-pblog", f"-f{self.folder}/compose.yml")
+        return subprocess.check_output((*command, *words), stderr=subprocess.STDOUT, text=True)
 
     def deploy(self, app: str, **services: dict[str, Any]) -> str:
         sources = (m.partition(":")[0] for s in services.values() for m in s.get("volumes", ()))
@@ -158,3 +164,74 @@ def test_volumes_and_backups_of_the_release_keep_the_file_away(site: Site) -> No
     assert WARNING in site.shoal("volume", "restore", "own", archive, "--force", "--yes")
     eventually(lambda: site.cluster.running("m1", "blog_web"), bool)
     assert not site.marked("blog")
+
+
+def test_host_paths_of_the_release_keep_the_file_away(site: Site) -> None:
+    paths = {name: site.folder / name for name in ("run", "compose", "stack", "bound", "new")}
+    for path in paths.values():
+        path.mkdir()
+    for name in ("compose", "stack"):
+        service = SLEEPER | {"volumes": [f"{paths[name]}:/data"]}
+        (site.folder / f"{name}.yml").write_text(json.dumps({"services": {"db": service}}))
+    stack = ("stack", "deploy", "-d", "--resolve-image=never", f"-c{site.folder}/stack.yml")
+    bound = ("volume", "create", "-otype=none", "-oo=bind", f"-odevice={paths['bound']}")
+    system = ("-v/etc/passwd:/a", f"-v{site.cluster.run_directory('m1')}/docker.sock:/b")
+    site.compose("up", "-d")
+    site.docker(*stack, "wiki")
+    site.docker(*bound, "bound")
+    site.docker("create", "--name=lone", f"-v{paths['run']}:/data", *system, "busybox")
+    site.docker("create", "--name=other", "-vbound:/data", f"-v{paths['new']}:/n:ro", "busybox")
+    site.cluster.await_running("m1", "wiki_db", 1)
+    site.upgrade("m1")
+    site.upgrade("w1")
+
+    site.docker("rm", "lone", "other")
+    site.docker("volume", "rm", "bound")
+    site.compose("down")
+    site.docker("stack", "rm", "wiki")
+    eventually(
+        lambda: site.docker("ps", "-aq") + site.docker("network", "ls"), _is_without_wiki
+    )
+    site.upgrade("m1")
+
+    said = site.run(f"-v{paths['run']}:/data")
+    assert said.startswith("without")
+    assert f"{WARNING}, because host path {paths['run']}" in said
+    assert site.run(f"-v{paths['run']}:/data", "-lshoal.dockerenv=true").split() == ["with"]
+    assert site.run(f"-v{paths['new']}:/data", *system).split() == ["with"]
+    site.docker(*bound, "bound")
+    assert site.run("-vbound:/data").startswith("without")
+    assert WARNING in site.compose("up", "-d")
+    assert site.docker("exec", "blog-db-1", *LOOK).strip() == "without"
+    site.docker(*stack, "wiki")  # it prints no warning of a new service
+    assert not site.marked("wiki")
+    assert WARNING in site.deploy("moved", db={"volumes": [f"{paths['compose']}:/data"]})
+    assert not site.marked("moved")
+    create = ("service", "create", "-d", "--no-resolve-image", "--replicas=0", "--name=api")
+    mount = f"--mount=type=bind,source={paths['stack']},target=/a"
+    assert WARNING in site.docker(*create, mount, "busybox")
+
+
+def _is_without_wiki(listing: str) -> bool:
+    return listing.startswith("NETWORK") and "wiki" not in listing
+
+
+def test_container_has_the_file_again_after_a_downgrade_and_an_upgrade(
+    site: Site, fifth: Version
+) -> None:
+    site.upgrade("m1")
+    for name in ("kept", "removed"):
+        flags = ("-d", f"--name={name}", f"-v{name}:/data", "--stop-signal=KILL")
+        site.docker("run", *flags, "busybox", "sleep", "9999")
+    restart_with(site.cluster, "m1", fifth)
+    site.docker("commit", "removed", "committed")
+    assert site.docker("run", "--rm", "committed", *LOOK).strip() == "without"
+    site.docker("rm", "-f", "removed")
+    site.docker("volume", "rm", "removed")
+    site.docker("restart", "kept")
+    assert site.docker("exec", "kept", *LOOK).strip() == "without"
+
+    site.upgrade("m1")
+    site.docker("restart", "kept")
+    assert site.docker("exec", "kept", *LOOK).strip() == "with"
+    assert site.docker("diff", "kept") == ""

@@ -31,7 +31,7 @@ async def with_dockerenv(
     steps = [step for step in plan.services if _may_change(step)]
     if not steps:
         return plan
-    survey = await dockerenv_survey.survey_users(view, (step.spec for step in steps), ask)
+    survey = await dockerenv_survey.survey_users(view, [step.spec for step in steps], ask)
     stored, placement = view.keyed(AppDockerenv, app), view.keyed(AppPlacement, app)
     known, pins = stored.services if stored else {}, placement.paths if placement else {}
     defaults = {n: d for n, d in known.items() if n in pins or view.service_named(n)}
@@ -83,9 +83,7 @@ def _inherited(
     if spec.name in earlier and spec.name in known:
         return _keeping(spec, known[spec.name], survey)
     if old := [path for name, path in earlier.items() if name not in known]:
-        return withholding(
-            spec, f"host path {old[0]} was used without one, as before Shoal 0.6"
-        )
+        return withholding(spec, old_volume_reason(old[0]))
     return None
 
 

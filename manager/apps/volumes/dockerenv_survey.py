@@ -1,22 +1,26 @@
-"""Chooses a new service's default for `/.dockerenv`, from the volumes that it will find."""
+"""Chooses a new service's default for `/.dockerenv`, from the data that it will find."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.capabilities import has_capability
 from manager.lifecycle.dockerenv import nodes_without_dockerenv
 from manager.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model import dockerenv
 from shoal.model.api.shoal_routes import VOLUME_DOCKERENV
 from shoal.model.apps.versions import short_name
+from shoal.model.capabilities import Capability
+from shoal.model.defaults import mounts_in
 from shoal.model.dockerenv import Default, Users, VolumeUsers
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.data_mounts import data_mounts, data_paths
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy
+from shoal.model.volumes.option_changes import bound_path
 
 _SECONDS = 3.0
 _NAMES_PER_REQUEST = 20
@@ -32,28 +36,44 @@ class Choice(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-async def survey_users(view: View, specs: Iterable[ServiceSpec], ask: AskAgent) -> Survey:
-    """Ask the nodes that have reported volumes of these services."""
+async def survey_users(view: View, specs: Sequence[ServiceSpec], ask: AskAgent) -> Survey:
+    """Ask the nodes that have reported volumes of these services, and all about host paths."""
     sources = {mount.source for spec in specs for mount in volume_mounts(spec)}
+    paths = sorted({path for spec in specs for path in _paths(spec)})
     queries = NodeQueries(ask, _SECONDS)
     answers = await run_all(
         queries.read_or_none(node, target, VolumeUsers)
-        for node, target in (_requests(view, sources) if sources else ())
+        for node, target in (_requests(view, sources, paths) if sources or paths else ())
     )
     return [answer.volumes for answer in answers if answer is not None]
 
 
-def _requests(view: View, sources: set[str]) -> Iterator[tuple[NodeID, str]]:
+def _paths(spec: ServiceSpec) -> list[str]:
+    """Return the host paths with data that a service binds, also through a volume."""
+    sources = [mount.source for mount in mounts_in(spec) if mount.type == "bind"]
+    drivers = (m.volume_options.driver_config for m in volume_mounts(spec) if m.volume_options)
+    return data_paths([*sources, *(bound_path(driver.options) for driver in drivers if driver)])
+
+
+def _sources(spec: ServiceSpec) -> list[str]:
+    return [*(mount.source for mount in volume_mounts(spec)), *_paths(spec)]
+
+
+def _requests(
+    view: View, sources: set[str], paths: Sequence[str]
+) -> Iterator[tuple[NodeID, str]]:
     templates = [source for source in sources if "{{" in source]
     for node in view.nodes():
-        if is_lost(node) or (record := view.keyed(NodeVolumes, node.id)) is None:
+        if is_lost(node) or not has_capability(view, node, Capability.DOCKERENV):
             continue
+        record = view.keyed(NodeVolumes, node.id)
         query = [
             ("name", name)
-            for name in (*record.report.local, *record.report.other)
+            for name in ((*record.report.local, *record.report.other) if record else ())
             if name in sources or any(may_be_same(name, other) for other in templates)
             if view.keyed(OutdatedCopy, f"{node.id}/{name}") is None
         ]
+        query += (("path", path) for path in paths)
         for start in range(0, len(query), _NAMES_PER_REQUEST):
             part = urlencode(query[start : start + _NAMES_PER_REQUEST])
             yield node.id, f"{VOLUME_DOCKERENV.path()}?{part}"
@@ -70,8 +90,8 @@ def choose_default(view: View, spec: ServiceSpec, survey: Survey) -> Choice:
 
 
 def old_volume(spec: ServiceSpec, default: Default, survey: Survey) -> str:
-    """Return the volume because of which a service's tasks lack the file, or ""."""
-    sources = [mount.source for mount in volume_mounts(spec)]
+    """Return the volume or host path because of which a service lacks the file, or ""."""
+    sources = _sources(spec)
     volumes: dict[str, Users | None] = {}
     for answer in survey:
         for name, users in answer.items():
@@ -102,5 +122,5 @@ def added_volume_warnings(
 
 
 def adds_volumes(before: ServiceSpec, after: ServiceSpec) -> bool:
-    known = {mount.source for mount in volume_mounts(before)}
-    return any(mount.source not in known for mount in volume_mounts(after))
+    """Whether an update adds a volume, or a host path with data."""
+    return not set(_sources(after)) <= set(_sources(before))

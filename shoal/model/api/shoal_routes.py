@@ -612,7 +612,7 @@ HOST_HOURLY_CHARTS = Route("GET", "/shoal/v1/host/charts/hours", ADMIN)
 HOST_STORE = Route("GET", "/shoal/v1/host/store", ADMIN, stream=True)
 HOST_STORE_DIGEST = Route("GET", "/shoal/v1/host/store/digest", ADMIN, stream=True)
 VOLUME_SEED_STATE = Route("GET", "/shoal/v1/volume/seed", ADMIN, stream=True)
-# Answers the `VolumeUsers` of each `name`
+# Answers the `VolumeUsers` of each `name` and `path`
 VOLUME_DOCKERENV = Route("GET", "/shoal/v1/volume/dockerenv", ADMIN)
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 HOST_ADDRESSES = Route("GET", "/shoal/host-addresses", ADMIN)

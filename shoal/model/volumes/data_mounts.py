@@ -56,6 +56,16 @@ def is_data_path(path: str) -> bool:
     return path.startswith("/") and (not is_system or directory.startswith(_REMOVABLE_DISKS))
 
 
+def data_paths(sources: Iterable[str]) -> list[str]:
+    """Return the bind sources that may hold data, normalized. Sockets are known by name."""
+    paths = (posixpath.normpath("/" + s.lstrip("/")) for s in sources if s.startswith("/"))
+    return [
+        path
+        for path in dict.fromkeys(paths)
+        if is_data_path(path) and not path.endswith((".sock", ".socket"))
+    ]
+
+
 def data_mounts(
     spec: ServiceSpec, adopted: Iterable[str] = (), *, read_only: bool = False
 ) -> dict[str, Storage]:

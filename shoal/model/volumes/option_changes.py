@@ -43,6 +43,11 @@ def tmpfs_size(options: Options) -> str:
     return ["size=50%", *(flag for flag in _flags(options) if flag.startswith("size="))][-1]
 
 
+def bound_path(options: Options) -> str:
+    """Return the host path that a volume of the local driver binds, or ""."""
+    return options.get("device", "") if is_bind(options) else ""
+
+
 def is_bind(options: Options) -> bool:
     return not {"bind", "rbind"}.isdisjoint(_flags(options))
 

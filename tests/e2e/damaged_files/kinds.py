@@ -66,6 +66,7 @@ KINDS = (
     Kind(r"(containers|plugins)/\w+/log|task-logs/.*", Outcome.HARMLESS),
     Kind(r"containers/\w+/fs/.*", Outcome.DATA),
     Kind(r"networks/(configurations/)?\w+\.json", Outcome.KEPT),
+    Kind(r"dockerenv-paths\.json", Outcome.ASIDE),
     Kind(r"shares\.json", Outcome.KEPT),
     Kind(r"volumes/[^./][^/]*/(volume|outdated)\.json", Outcome.KEPT),
     Kind(r"volumes/[^/]+/(seed-record|dockerenv-users)", Outcome.HARMLESS),

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 _DAMAGED = (Outcome.RESTORED, Outcome.KEPT, Outcome.ASIDE, Outcome.REBUILT, Outcome.HARMLESS)
 _MAY_BE_EMPTY = {
-    "object": ("shares.json", "plugin-lists.json", "endpoints.json"),
+    "object": ("shares.json", "plugin-lists.json", "endpoints.json", "dockerenv-paths.json"),
     "list": ("managers.json",),
 }
 

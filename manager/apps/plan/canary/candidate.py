@@ -72,7 +72,7 @@ def _template(view: View, service: Service, spec: ServiceSpec) -> TaskSpec:
             placement = replace(placement, constraints=constraints)
     return replace(
         template,
-        container_spec=replace(container, labels=labels),
+        container_spec=replace(container, labels=labels | {CANDIDATE_OF_LABEL: spec.name}),
         placement=placement,
         networks=tuple(replace(attachment, aliases=()) for attachment in template.networks),
     )
