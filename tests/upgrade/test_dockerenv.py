@@ -97,8 +97,12 @@ def test_services_and_containers_of_the_release_never_gain_the_file(site: Site) 
     containers = site.cluster.containers()
 
     site.upgrade("m1")
-    assert "node w1 runs a release before" in site.deploy("mixed", web={})
+    said = site.deploy("mixed", web={})
+    assert "node w1 runs a release before" in said
+    assert "shoal.dockerenv=true to get it once all nodes are upgraded" in said
     site.upgrade("w1")
+    site.deploy("mixed", web={"labels": {"shoal.dockerenv": "true"}})
+    assert site.marked("mixed") == {"web"}
     assert "No changes" in (said := site.deploy("shop", **old))
     assert WARNING not in said
     assert containers.items() <= site.cluster.containers().items()

@@ -82,7 +82,8 @@ def _requests(
 def choose_default(view: View, spec: ServiceSpec, survey: Survey) -> Choice:
     """Choose for a new service. All its tasks must get the same, on whichever node."""
     if old := nodes_without_dockerenv(view):
-        return withholding(spec, f"node {old[0]} runs a release before Shoal 0.6")
+        reason = f"node {old[0]} runs a release before Shoal 0.6"
+        return withholding(spec, reason, needs_upgrade=True)
     if volume := old_volume(spec, Default.UNLESS_OLD_VOLUME, survey):
         return withholding(spec, dockerenv.old_volume_reason(volume))
     has_only_paths = data_mounts(spec) and not volume_mounts(spec)
@@ -101,12 +102,13 @@ def old_volume(spec: ServiceSpec, default: Default, survey: Survey) -> str:
     return dockerenv.decide(spec.name, default, volumes).old_volume
 
 
-def withholding(spec: ServiceSpec, reason: str) -> Choice:
+def withholding(spec: ServiceSpec, reason: str, *, needs_upgrade: bool = False) -> Choice:
     """Return the choice for a service that must not get the file unasked."""
     container = spec.task_template.container_spec
     if container is None or dockerenv.DOCKERENV_LABEL in container.labels:
         return Choice(Default.WITHOUT)
-    warning = dockerenv.withheld_warning(f"service {short_name(spec)}", reason)
+    subject = f"service {short_name(spec)}"
+    warning = dockerenv.withheld_warning(subject, reason, needs_upgrade=needs_upgrade)
     return Choice(Default.WITHOUT, (warning,))
 
 
