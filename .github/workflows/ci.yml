@@ -43,7 +43,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [static, unit, simulation, integration, e2e, upgrade, faults, machine, arm64, crun, debian-upgrade, fresh, kind, lxc, programs, ubuntu-like]
+        part: [static, unit, simulation, integration, e2e, upgrade, faults, compose, machine, arm64, crun, debian-upgrade, fresh, kind, lxc, programs, ubuntu-like]
     steps:
       - *checkout
       - run: .github/in-debian ./scripts/test --release ${{ matrix.part }}
