@@ -7,7 +7,7 @@ an earlier release has none.
 import os
 from pathlib import Path
 
-from shoal.common.linux.checked_reads import delete_damaged
+from shoal.common.linux.checked_reads import delete_damaged, is_damage
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.dockerenv import Users, after_replacement, format_users, parse_users
 
@@ -21,12 +21,19 @@ def create(files: Path) -> None:
 
 
 def read(files: Path) -> Users | None:
-    """Return None if the volume has no such file."""
+    """Return None if the volume has no such file.
+
+    A damaged one names nobody, so that each service gets its own default.
+    """
     try:
         with open(files.with_name(_NAME), "rb", opener=_open_existing) as file:
             return parse_users(file.read(_MAX_BYTES).decode(errors="replace"))
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+    except (FileNotFoundError, NotADirectoryError):
         return None
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        return {}
 
 
 def add(files: Path, users: Users) -> None:

@@ -59,6 +59,15 @@ async def test_task_starts_although_its_volume_is_full(tmp_path, monkeypatch) ->
     assert await gets_file(engine, "data")
 
 
+async def test_service_gets_its_default_if_the_users_cannot_be_read(tmp_path) -> None:
+    engine = new_engine(tmp_path)
+    file = Path(engine.volumes.ensure("data").mountpoint).with_name("dockerenv-users")
+    file.unlink()
+    file.symlink_to(file)
+    assert await gets_file(engine, "data")
+    assert not await gets_file(engine, "data", default=Default.WITHOUT)
+
+
 async def test_canary_gets_what_its_service_has(tmp_path) -> None:
     engine = new_engine(tmp_path)
     engine.volumes.ensure("own")
