@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.network.default_bridge import load_or_choose
+from agent.volumes import users_file
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.known_managers import save_managers
@@ -29,9 +30,10 @@ def test_record_and_its_directory_are_fsynced(
 
     monkeypatch.setattr(os, "fsync", fsync)
     WRITERS[what](tmp_path)
-    [file] = [path for path in tmp_path.rglob("*") if path.is_file()]
+    files = [path for path in tmp_path.rglob("*") if path.is_file()]
+    [file] = [path for path in files if path.stat().st_size]  # an empty one has only its entry
     assert synced.get(file.stat().st_ino) == file.stat().st_size
-    assert file.parent.stat().st_ino in synced
+    assert all(path.parent.stat().st_ino in synced for path in files)
 
 
 def test_volume_with_empty_record_keeps_its_data(tmp_path: Path) -> None:
@@ -40,3 +42,11 @@ def test_volume_with_empty_record_keeps_its_data(tmp_path: Path) -> None:
     (tmp_path / "data" / "volume.json").write_bytes(b"")
     assert Volumes(tmp_path, SystemClock()).ensure("data").mountpoint == str(data.parent)
     assert data.read_text() == "kept"
+
+
+def test_old_volume_that_has_lost_its_record_stays_old(tmp_path: Path) -> None:
+    files = tmp_path / "data" / "_data"
+    files.mkdir(parents=True)
+    (files / "file").write_text("written without /.dockerenv")
+    Volumes(tmp_path, SystemClock()).ensure("data")
+    assert users_file.read(files) is None
