@@ -84,26 +84,27 @@ class Reruns:
                 earlier = "a dependency has got a new task since its last run"
                 yield f"job {key} runs again, because {cause if replaced else earlier}"
             elif replaced and not (step and _replaces(step)):
-                command = f"shoal run {shlex.quote(f'{self._target.app.name}/{key}')}"
                 yield (
                     f"job {key} does not run again, although {cause}: {self._why_not(job)}."
-                    f" If it is needed, run `{command}`"
+                    f" If it is needed, run `{self._run_command(key)}`"
                 )
         if keys := self._idle_jobs():
             yield (
-                "a deploy without changes does not repeat what has completed. If that is"
-                f" needed, run `{shlex.join(['shoal', 'deploy', '--force-recreate', *keys])}`"
+                f"a deploy repeats no unchanged job: {first_names(keys, _NAMED)}. If that is"
+                f" needed, run `{self._run_command(keys[0])}`"
+                + (", and likewise for the others" if keys[1:] else "")
             )
 
+    def _run_command(self, key: str) -> str:
+        return f"shoal run {shlex.quote(f'{self._target.app.name}/{key}')}"
+
     def _idle_jobs(self) -> list[str]:
-        """Return the finished jobs of a deploy that changes nothing. Compose would run them."""
-        steps = self._steps.values()
-        if self._target.deploy is None or any(s.action is not Action.KEEP for s in steps):
-            return []
+        """Return the finished jobs that Compose would run, and that have no other notice."""
         return sorted(
             short_name(job.spec)
-            for name, job in self._jobs.items()
-            if name in self._steps and not is_stopped(self._view, job)
+            for name, job in (self._jobs.items() if self._target.deploy else ())
+            if name in self._steps and self._steps[name].action is Action.KEEP
+            if not (self._replaced(name) or is_stopped(self._view, job))
             if not starts_with_deploy(self._view, job, finished_run(self._view, job))
         )
 

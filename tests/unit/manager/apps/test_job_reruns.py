@@ -42,17 +42,16 @@ async def test_jobs_run_again_once_their_broker_is_replaced(cluster):
 
 
 @simulated
-async def test_unchanged_deploy_names_the_step_that_runs_finished_jobs(cluster):
-    await cluster.deploy(shop())
-    assert not (await cluster.deploy(shop())).changed
-    assert cluster.notices == (
-        "a deploy without changes does not repeat what has completed. If that is needed, run"
-        " `shoal deploy --force-recreate declared never topics`"
+async def test_deploy_names_the_finished_jobs_that_it_does_not_repeat(cluster):
+    said = (
+        "a deploy repeats no unchanged job: declared, never, topics. If that is needed, run"
+        " `shoal run shop/declared`, and likewise for the others"
     )
-    broker = cluster.running("broker")
-    assert (await cluster.deploy(shop(), services=(*KINDS,), force_recreate=True)).succeeded
-    assert (runs(cluster), cluster.running("broker")) == ([2, 2, 2], broker)
-    assert "without changes" not in cluster.notices
+    await cluster.deploy(shop(**KINDS, web="web"))
+    assert not (await cluster.deploy(shop(**KINDS, web="web"))).changed
+    assert cluster.notices == said
+    assert (await cluster.deploy(shop(**KINDS, web="web:2"))).succeeded
+    assert (runs(cluster), cluster.notices) == ([1, 1, 1], said)
 
 
 @simulated

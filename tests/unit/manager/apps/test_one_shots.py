@@ -41,8 +41,7 @@ async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
     await asyncio.sleep(60)
     assert (await cluster.deploy(SHOP)).summary == "No changes: shop is at version 1"
     assert cluster.notices == (
-        "a deploy without changes does not repeat what has completed. If that is needed, run"
-        " `shoal deploy --force-recreate seed`"
+        "a deploy repeats no unchanged job: seed. If that is needed, run `shoal run shop/seed`"
     )
     assert task_states(cluster, "seed") == [TaskState.COMPLETE]
     assert states(cluster) == {"seed": "completed", "web": "running"}
