@@ -67,7 +67,9 @@ class Start:
         self._notices = scope.notices
         # A restart replaces the tasks of the named services anyway, and runs no job. It starts
         # those that have ended instead, because an update fails if their work ends again.
-        ended = [name for name, service in named.items() if _has_only_ended(view, service)]
+        ended = [
+            name for name, service in named.items() if _has_only_ended(view, service, named)
+        ]
         others = [
             service
             for name, service in needed.items()
@@ -192,9 +194,13 @@ def _progress(step: ServiceStep, now: StepState) -> Progress:
     return progress_of(short_name(step.spec), now.phase, word, now.detail)
 
 
-def _has_only_ended(view: View, service: Service) -> bool:
-    """Whether no task runs or will be replaced. A sidecar restarts with its owner instead."""
-    if is_job(service.spec) or owner_names(service.spec) or is_stopped(view, service):
+def _follows(service: Service, named: Collection[str]) -> bool:
+    return any(owner in named for owner in owner_names(service.spec))
+
+
+def _has_only_ended(view: View, service: Service, named: Collection[str]) -> bool:
+    """Whether no task runs or will be replaced. A sidecar leaves that to its `named` owner."""
+    if is_job(service.spec) or _follows(service, named) or is_stopped(view, service):
         return False
     tasks = view.tasks_of_service(service.id)
     found = readiness_of(view, service)
@@ -232,7 +238,7 @@ def _steps(
         if has_ended or is_stopped(view, service) or is_asleep(view, service):
             actions[name] = Action.CREATE
         elif name in named and not is_job(spec):
-            follows = any(owner in named for owner in owner_names(spec))
+            follows = _follows(service, named)
             actions[name] = Action.UPDATE if restarts and not follows else Action.KEEP
     for name, action in actions.items():
         spec = services[name].spec

@@ -240,11 +240,14 @@ async def test_privileged_service_that_has_exited_holds_up_no_deployer(shop: App
     assert (len(tasks(shop, "certbot")), len(shop.running("web"))) == (1, 1)
 
 
-@pytest.mark.parametrize("names", [(), ("migrate",)])
-def test_restart_runs_a_finished_migration_once_more(names):
+@pytest.mark.parametrize(
+    ("names", "settings"),
+    [((), {}), (("migrate",), {}), (("migrate",), {"network_mode": "service:web"})],
+)
+def test_restart_runs_a_finished_migration_once_more(names, settings):
     @simulated
     async def run(shop: AppCluster):
-        document = project(web=WEB, migrate={"image": "once", **NO})
+        document = project(web=WEB, migrate={"image": "once", **NO, **settings})
         await shop.deploy(document)
         assert (await restart(shop, *names)).succeeded
         await asyncio.sleep(60)
