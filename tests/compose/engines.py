@@ -56,9 +56,14 @@ class Engine(ABC):
         found = (
             self.service_of(app, container["Labels"])
             for host in self.hosts.hosts
-            for container in self.hosts.call(host, "/containers/json") or ()
+            for container in self._containers(host)
         )
         return Counter(filter(None, found))
+
+    def _containers(self, host: str) -> list[dict]:
+        return eventually(
+            lambda: self.hosts.call(host, "/containers/json"), lambda found: found is not None
+        )
 
     def changes(self, app: str, action: str) -> list[str]:
         """Return the service of each `start` or `die` so far, in the order of time."""

@@ -79,6 +79,7 @@ def test_hardened_service(project):
         """)
     expected = ("process NoNewPrivs=1", "mount /=overlay ro", "sysctl core/somaxconn=512")
     project.look("web", *expected)
+    project.sh("web", "df -k /tmp /cache | awk 'NR > 1 { print $2 }'", "10240\n1024")
     project.runs(web=(1, 1))
     project.crash("web")
     project.runs(web=(1, 1))

@@ -59,11 +59,13 @@ def test_migration_before_server(project):
         """)
     project.order("start", "db", "migrate", "web")
     project.runs(db=(1, 1), migrate=(0, 1), web=(1, 1))
-    project.do("up", says="shoal deploy --force-recreate migrate")
+    project.do("up", says=f"shoal run {project.app}/migrate")
     project.runs(db=(1, 0), migrate=(0, 1), web=(1, 0))
+    project.prints("run migrate", output="hello")
     project.edit("wget -qO- db", "'false'")
     project.do("up", status=1)
     project.runs(db=(1, 0), migrate=(0, 1), web=(1, 0))
+    project.stays(db=1, web=1)
 
 
 def test_seed_runs_once(project):
@@ -89,6 +91,7 @@ def test_restart_with_finished_migration(project):
     project.runs(web=(1, 1), migrate=(0, 1))
     project.do("restart")
     project.runs(web=(1, 1), migrate=(0, 1))
+    project.stays(web=1)
 
 
 def test_unhealthy_service(project):
@@ -189,6 +192,7 @@ def test_restart_of_dependency(project):
     project.edit("db: {image: app:1}", "db: {image: app:2}")
     project.do("up")
     project.runs(db=(1, 1), follows=(1, 1), stays=(1, 0))
+    project.stays(db=1, follows=1, stays=1)
 
 
 def test_signals_and_hooks(project):
