@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from agent.metrics.starvation import STARVED
+from manager.membership.restart_records import SETTLE_SECONDS
 from manager.store.raft_log import MIN_HEAP_BYTES
 from shoal.common.host.host_problems import HostProblems
 from tests.e2e.cluster import Cluster
@@ -74,7 +75,8 @@ def test_containers_and_networks_leak_no_resources(
         _insist(two, "m1", "network", "rm", KEPT)
         for host in HOSTS:
             await_none_left(two, host, before[host])
-        assert store(two, "m1") == keys
+        # The record of a node's restart lasts until the node has been back for a while.
+        eventually(lambda: store(two, "m1"), keys.__eq__, SETTLE_SECONDS + 30)
 
     _create_kept(two)
     held: dict[str, dict[str, int]] = {}
