@@ -48,6 +48,7 @@ from scripts.benchmarks import (
     volume,
 )
 from scripts.benchmarks.comparison import RUNTIMES, Others
+from scripts.benchmarks.cost import parts as cost
 
 
 def main() -> int:
@@ -85,6 +86,7 @@ def main() -> int:
     )
     for name, add_flags in (
         ("api", _add_api_flags),
+        ("cost", _add_cost_flags),
         ("regression", _add_regression_flags),
         ("start", _add_start_flags),
         ("image", _add_image_flags),
@@ -144,6 +146,13 @@ def _add_api_flags(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(f"--{flag}", type=size, default=default)
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument("--seconds", type=float, default=2.0, help="for each list and host")
+    _add_comparison_flags(parser)
+
+
+def _add_cost_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = cost.__doc__
+    parser.add_argument("--parts", nargs="+", choices=cost.PARTS, default=list(cost.PARTS))
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
     _add_comparison_flags(parser)
 
 
@@ -357,6 +366,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.seconds,
         _others(arguments),
     ),
+    "cost": lambda arguments: cost.cost(arguments.parts, arguments.rounds, _others(arguments)),
     "regression": lambda arguments: regression.regression(
         arguments.commit, arguments.rounds, arguments.idle_seconds, arguments.tolerance
     ),

@@ -1,0 +1,1 @@
+"""The parts of `scripts/bench cost`: what a small server pays every day."""

@@ -1,0 +1,17 @@
+"""Measure what a small server pays every day, beside Docker Engine or an earlier Shoal.
+
+Each part is a module of `scripts/benchmarks/cost`, which describes its method. Parts that
+Docker has no counterpart for ignore `--swarm`.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from scripts.benchmarks.comparison import Others
+
+PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {}
+
+
+def cost(parts: Sequence[str], rounds: int, others: Others) -> dict[str, Any]:
+    """Return the result of each part, under its name."""
+    return others.versions() | {part: PARTS[part](others, rounds) for part in parts}
