@@ -1,12 +1,13 @@
-"""Set up logging: structlog through Python's standard handlers, which grpc and aiohttp use too.
+"""Set up logging: structlog, and Python's standard logging, which grpc and aiohttp use.
 
-Each program calls `set_up_logging` first. All other code uses `structlog.get_logger()`, binds
-fields with `structlog.contextvars` where a loop begins, and logs fixed texts with fields.
+Each program calls `set_up_logging` first. All other code uses `structlog.get_logger(__name__)`,
+binds fields with `structlog.contextvars` where a loop begins, and logs fixed texts with fields.
 """
 
 import logging
 import sys
-from typing import TextIO
+from collections.abc import Sequence
+from typing import Any, TextIO
 
 from typing_extensions import override
 
@@ -42,6 +43,36 @@ class _RepeatedErrors(logging.Filter):
         return self._last != before
 
 
+class _Handler(logging.StreamHandler[TextIO]):
+    """Also writes structlog's events, for which a `LogRecord` would double the cost."""
+
+    rendering: Sequence[Processor] = ()
+
+    def write_event(self, event: Any) -> None:
+        self.acquire()
+        try:
+            for step in self.rendering:
+                event = step(None, "", event)
+            self.stream.write(f"{event}\n")
+            self.flush()
+        except Exception:  # noqa: BLE001 - as in `emit`: a log line must not fail its caller
+            self.handleError(logging.makeLogRecord({"msg": event}))
+        finally:
+            self.release()
+
+
+_HANDLER = _Handler()
+"""There is only one, because a forked program inherits the loggers that were used."""
+
+
+class _Logger:
+    """What structlog calls with a processed event."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.info = self.warning = self.error = self.critical = _HANDLER.write_event
+
+
 def set_up_logging(
     program: str, *, as_json: bool | None = None, stream: TextIO | None = None
 ) -> None:
@@ -59,28 +90,24 @@ def set_up_logging(
         structlog.processors.StackInfoRenderer(),
     ]
     structlog.configure(
-        processors=[
-            structlog.stdlib.filter_by_level,
-            *shared,
-            structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
-        ],
-        logger_factory=structlog.stdlib.LoggerFactory(),
-        wrapper_class=structlog.stdlib.BoundLogger,
+        processors=[*shared, lambda _logger, _method, event: ((event,), {})],
+        logger_factory=lambda name=program: _Logger(name),
+        wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
         cache_logger_on_first_use=True,
     )
-    handler = logging.StreamHandler(out)
-    handler.setFormatter(
+    _HANDLER.stream = out
+    _HANDLER.rendering = [_add_program_name(program), *_renderers(json_lines)]
+    _HANDLER.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=shared,
             processors=[
                 structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-                _add_program_name(program),
-                *_renderers(json_lines),
+                *_HANDLER.rendering,
             ],
         )
     )
     root = logging.getLogger()
-    root.handlers[:] = [handler]
+    root.handlers[:] = [_HANDLER]
     root.setLevel(logging.INFO)
     for name in _QUIET_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)

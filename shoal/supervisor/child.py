@@ -216,7 +216,7 @@ class Child:
         self._next_tick = monotonic() + delay
         self.tick()
 
-    def _finish_stop(self, log: structlog.stdlib.BoundLogger) -> None:
+    def _finish_stop(self, log: structlog.typing.FilteringBoundLogger) -> None:
         log.info("child exited")
         self._stopping = False
         self._failures = 0

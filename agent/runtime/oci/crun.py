@@ -22,7 +22,7 @@ from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.host import oci_runtimes
 
-_log = structlog.get_logger()
+_log = structlog.get_logger(__name__)
 
 _BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
 _NOT_FOUND = re.compile(r"executable file `(.*)` not found")

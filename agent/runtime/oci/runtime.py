@@ -45,7 +45,7 @@ from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, NotFound, Unavailable
 
-_log = structlog.get_logger()
+_log = structlog.get_logger(__name__)
 
 _DYING = timedelta(seconds=10)
 """How long a container may take to end after an OOM kill."""

@@ -235,6 +235,29 @@ def test_log_lines_are_json_with_bound_fields() -> None:
 
 
 @pytest.mark.usefixtures("logging_restored")
+def test_logger_that_was_used_before_a_fork_names_the_new_program() -> None:
+    before, after, logger = io.StringIO(), io.StringIO(), structlog.get_logger("ours")
+    log.set_up_logging("host", stream=before)
+    logger.info("first")
+    log.set_up_logging("agent", stream=after)
+    logger.warning("second")
+    line = json.loads(after.getvalue())
+    assert (line["program"], line["logger"], line["level"]) == ("agent", "ours", "warning")
+
+
+@pytest.mark.usefixtures("logging_restored")
+def test_log_line_that_cannot_be_rendered_or_written_does_not_raise(capsys) -> None:
+    out = io.StringIO()
+    log.set_up_logging("agent", stream=out)
+    structlog.get_logger("ours").info("not rendered", keys={(1, 2): 3})
+    out.close()
+    structlog.get_logger("ours").error("not written")
+    errors = capsys.readouterr().err
+    assert "not rendered" in errors
+    assert "not written" in errors
+
+
+@pytest.mark.usefixtures("logging_restored")
 def test_repeated_error_of_asyncio_is_logged_once_a_second() -> None:
     out = io.StringIO()
     log.set_up_logging("agent", stream=out)
