@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from manager.keyed_kinds import APP_HISTORY, OWNED, owners_of, records_of
+from manager.keyed_kinds import APP_HISTORY, OWNED, owners_of
 from manager.orchestration.control_loop import (
     service_rules,
 )
@@ -103,7 +103,9 @@ def record_owners(view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Network, Node, *(kind.record for kind in OWNED))
 def record_owner(event: Event, view: View) -> Iterable[str]:
-    """Wake a deleted object that has records, and the owner of a new record."""
+    """Wake a deleted object, and the owner of a new record."""
+    del view
     if isinstance(changed := event.object, KeyedObject):
-        return owners_of((changed,), OWNED) if event.before is None else ()
-    return (changed.id,) if event.after is None and records_of(view, OWNED, changed.id) else ()
+        kinds = (kind for kind in OWNED if kind.record is type(changed))
+        return owners_of((changed,), kinds) if event.before is None else ()
+    return (changed.id,) if event.after is None else ()

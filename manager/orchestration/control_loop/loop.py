@@ -282,34 +282,37 @@ class ControlLoop:
                 decision = await _in_thread(decide) if is_slow[key] else decide()
                 if decision.wake_at is not None:
                     self._timers.set((position, key), decision.wake_at)
-                taken = room.take(decision.groups)
-                if decision.groups and not taken:
+                if not decision.groups:  # as for most keys
+                    del dirty[key]
+                    await pace.pause()
+                    continue
+                if not (taken := room.take(decision.groups)):
                     return groups, origins, visited  # the key keeps its place in the queue
                 del dirty[key]
                 if len(taken) < len(decision.groups) or len(taken) > MAX_GROUPS:
                     dirty[key] = None  # the next pass decides on the rest
                 groups += taken
                 origins += [(position, key)] * len(taken)
-                for group in taken:
-                    self._apply(group, draft, position)
-                    await pace.pause()
+                await self._apply(taken, draft, position, pace)
                 self._record(row, key, taken)
                 if key in dirty:
                     return groups, origins, visited
-                await pace.pause()
         return groups, origins, visited
 
-    def _apply(self, group: Group, draft: Draft, position: int) -> None:
+    async def _apply(
+        self, groups: Sequence[Group], draft: Draft, position: int, pace: Pace
+    ) -> None:
         """Show a row's changes to the rows after it."""
-        for event in draft.apply(group.changes):
-            self._wake_rows(event, draft, first=position + 1)
+        for group in groups:
+            for event in draft.apply(group.changes):
+                self._wake_rows(event, draft, first=position + 1)
+            await pace.pause()
 
     def _record(self, row: Row, key: str, groups: Sequence[Group]) -> None:
         """Count a decision's groups, and log one line for each of their reasons."""
-        if groups:
-            self._statistics.decisions[row.name] += len(groups)
-            for reason, count in Counter(group.reason for group in groups).items():
-                _log.info("decided", row=row.name, key=key, reason=reason, groups=count)
+        self._statistics.decisions[row.name] += len(groups)
+        for reason, count in Counter(group.reason for group in groups).items():
+            _log.info("decided", row=row.name, key=key, reason=reason, groups=count)
 
     def _decide_key(self, of: tuple[int, str], draft: Draft, now: datetime) -> Decision:
         """Run a row's decider on a key. If it raises, return changes that show the error."""
