@@ -86,13 +86,17 @@ class OpenLog:
         while len(self._files) > 1 and self._files[1].start <= before:
             self._files.pop(0).file.close()
 
+    @property
+    def open_files(self) -> int:
+        return len(self._files)
+
     def open_next(self) -> bool:
         """Open the file after the newest open one; return False if there is none."""
         known = self._files[-1].file if self._files else None
         newest = _inode(self._directory / LOG)
-        if not newest or (isinstance(known, PlainFile) and known.inode == newest):
+        if isinstance(known, PlainFile) and known.inode == newest:
             return False
-        following = _open_next_after(self._directory, known)
+        following = _open_next_after(self._directory, known, has_current=bool(newest))
         if following is None:
             return False
         self._append(following)
@@ -168,11 +172,19 @@ def _open_all(directory: Path) -> list[File]:
                 return kept
 
 
-def _open_next_after(directory: Path, known: File | None) -> File | None:
-    """Open the file after `known`, or the oldest file if `known` was deleted."""
-    files = _open_all(directory)
+def _open_next_after(directory: Path, known: File | None, *, has_current: bool) -> File | None:
+    """Open the file after `known`, or the oldest file if rotation has deleted `known`.
+
+    Without a current file, a removal may have deleted `known` and left older files.
+    """
+    try:
+        files = _open_all(directory)
+    except FileNotFoundError:
+        return None
     try:
         index = next((n for n, file in enumerate(files) if known and is_same(file, known)), -1)
+        if index < 0 and known and not has_current:
+            return None
         return files.pop(index + 1) if index + 1 < len(files) else None
     finally:
         for file in files:

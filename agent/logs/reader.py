@@ -1,8 +1,8 @@
 """Reads and follows logs for many readers, without blocking the agent's event loop.
 
 A single thread serves all readers, one block at a time: because of the GIL, more threads would
-only delay the event loop further. Following uses inotify. Created by the engine; used by the
-API and `agent.logs.forwarding`.
+only delay the event loop further. Followers wait with `watch`. Created by the engine; used by
+the API and `agent.logs.forwarding`.
 """
 
 import asyncio
@@ -16,11 +16,13 @@ from typing import Generic, Self, TypeVar
 from agent.logs.files import OpenLog
 from agent.logs.lines import LineAssembler, LogLine
 from agent.logs.query import LogQuery, Span, find_span
-from shoal.common.linux import inotify
+from agent.logs.watch import LogWatch, Pace, watch_log
+from shoal.common.clock import monotonic
 from shoal.common.linux.inotify import Inotify
 
 _BLOCK = 128 * 1024  # about 1 ms of work, the longest delay for the event loop
-_WATCHED = inotify.MODIFY | inotify.CREATE | inotify.MOVED_FROM | inotify.MOVED_TO
+_BATCH_SECONDS = 0.1  # how long a follower of a busy log collects lines
+_BATCH_BYTES = 16 * 1024  # or until about this size, which fits a UDP log server's buffer
 
 T = TypeVar("T")
 Convert = Callable[[list[LogLine]], T]
@@ -65,27 +67,25 @@ class LogReader:
         loop = asyncio.get_running_loop()
         cursor = _LogCursor(directory, query, convert)
         with contextlib.ExitStack() as stack:
-            changed = None
+            watch, pace = None, Pace(polls_a_write=1)
             if query.follow:
-                changed = stack.enter_context(self._watches.watch(directory, _WATCHED))
+                watch = stack.enter_context(watch_log(self._watches, directory))
             stack.callback(self._thread.submit, cursor.close)
             has_ended = ended.is_set()  # checked before reading, so that no last line is missed
             search = cursor.find_start(has_ended=has_ended)
             while await loop.run_in_executor(self._thread, next, search, None) is not None:
                 pass
             while True:
-                if changed is not None:
-                    changed.clear()
-                found_data = True
-                while found_data:
-                    found_data, lines = await loop.run_in_executor(
+                has_more = True
+                while has_more:
+                    has_more, lines = await loop.run_in_executor(
                         self._thread, cursor.read_block
                     )
                     if lines is not None:
                         yield lines
-                if changed is None or has_ended or cursor.is_past_end:
+                if watch is None or has_ended or cursor.is_past_end:
                     break
-                await _change_or_end(changed, ended)
+                await _change_or_end(watch, pace, cursor.offset, ended)
                 has_ended = ended.is_set()
             if (last_lines := cursor.last_lines()) is not None:
                 yield last_lines
@@ -102,7 +102,7 @@ class _LogCursor(Generic[T]):
         self._last = query.last_time
         self._log: OpenLog | None = None
         self._span = Span(0, 0, LineAssembler())
-        self._offset = 0
+        self.offset = 0
         self.is_past_end = False  # all lines before `until` were read
 
     def find_start(self, *, has_ended: bool) -> Iterator[bool]:
@@ -110,22 +110,23 @@ class _LogCursor(Generic[T]):
         self._log = OpenLog(self._directory)
         for span in find_span(self._log, self._query, has_ended=has_ended):
             if span is not None:
-                self._span, self._offset = span, span.start
+                self._span, self.offset = span, span.start
             yield True
 
     def read_block(self) -> tuple[bool, T | None]:
-        """Read a block; return whether there was one, and the completed lines."""
+        """Read a block; return whether more can be read now, and the completed lines."""
         data = self._next_block()
-        if not data or self.is_past_end:
+        if self._log is None or not data or self.is_past_end:
             return False, None
-        self._offset += len(data)
+        self.offset += len(data)
         lines = self._span.assembler.feed(data)
         if self._last and lines and lines[-1].time > self._last:
             lines = [line for line in lines if line.time <= self._last]
             self.is_past_end = True
         if self._first and self._query.follow:  # `since` may be in the future
             lines = [line for line in lines if line.time >= self._first]
-        return True, self._convert(lines) if lines else None
+        has_more = self.offset < self._log.end or self._log.open_files > 1
+        return has_more, self._convert(lines) if lines else None
 
     def last_lines(self) -> T | None:
         """Return the trailing lines that lack a newline."""
@@ -140,19 +141,29 @@ class _LogCursor(Generic[T]):
     def _next_block(self) -> bytes:
         if self._log is None:
             return b""
-        self._log.close_before(self._offset)
+        self._log.close_before(self.offset)
         if not self._query.follow:
-            return self._log.read(self._offset, min(_BLOCK, self._span.end - self._offset))
-        data = self._log.read(self._offset, _BLOCK)
+            return self._log.read(self.offset, min(_BLOCK, self._span.end - self.offset))
+        data = self._log.read(self.offset, _BLOCK)
         while not data and self._log.open_next():
-            data = self._log.read(self._offset, _BLOCK)
+            data = self._log.read(self.offset, _BLOCK)
+        if data and self._log.open_files == 1:
+            self._log.open_next()  # early, so that rotation cannot delete it first
         return data
 
 
-async def _change_or_end(changed: asyncio.Event, ended: asyncio.Event) -> None:
-    """Wait until the directory changes or the container exits."""
+async def _change_or_end(
+    watch: LogWatch, pace: Pace, offset: int, ended: asyncio.Event
+) -> None:
+    """Wait for the next write or batch of lines, or until the container exits."""
+
+    async def end_wait() -> None:
+        await ended.wait()
+        watch.changed.set()
+
+    pause = min(_BATCH_SECONDS, _BATCH_BYTES / max(1, pace.bytes_a_second))
+    is_busy = pace.should_poll(monotonic(), offset, pause)
     async with asyncio.TaskGroup() as group:
-        tasks = (group.create_task(changed.wait()), group.create_task(ended.wait()))
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        for task in tasks:
-            task.cancel()
+        ending = group.create_task(end_wait())
+        await (watch.pause(pause) if is_busy else watch.next_write())
+        ending.cancel()

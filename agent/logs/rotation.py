@@ -12,7 +12,10 @@ import fcntl
 import itertools
 import os
 import termios
-from contextlib import closing
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 
 import msgspec
@@ -21,11 +24,15 @@ import structlog
 from agent.logs.compressed import compress
 from agent.logs.files import COMPRESSED, CUT, LOG, File, is_same, open_file, rotated_files
 from agent.logs.lines import LineAssembler
+from agent.logs.watch import LogWatch, Pace, watch_log
 from shoal.common.aio.waiting import wait_for_condition
+from shoal.common.clock import monotonic
 from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
 
 _TAIL_BYTES = 64 * 1024  # the end of a file, which has the last record of each unfinished line
+_MAX_BYTES_A_SECOND = 1e9  # assumed of conmon; three times what it reaches on a small server
+_MAX_PAUSE_SECONDS = 0.1
 _REOPEN_SECONDS = 5.0  # how long to wait for conmon to open its new file
 _RETRY_SECONDS = 5.0  # delay before a failed rotation is retried
 _NO_WRITES = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)  # the disk's own problem names these
@@ -49,6 +56,7 @@ class Rotator:
         self, directory: Path, bundle: Path, policy: Rotation, watches: Inotify
     ) -> None:
         self._directory = directory
+        self._current = directory / LOG
         self._bundle = bundle
         self._policy = policy
         self._watches = watches
@@ -56,46 +64,84 @@ class Rotator:
 
     async def run(self) -> None:
         """Rotate whenever the log reaches its limit, and complete an interrupted rotation."""
-        wanted = inotify.MOVED_TO | inotify.MODIFY
-        with self._watches.watch(self._directory, wanted) as changed:
+        pace = Pace(polls_a_write=2)
+        with watch_log(self._watches, self._directory) as watch:
             self._needs_clean_up = bool(rotated_files(self._directory))
             while True:
-                changed.clear()
                 try:
-                    await self._do_what_is_due()
+                    size = await self._do_what_is_due(watch)
                 except OSError as error:
                     if error.errno not in _NO_WRITES:
                         raise
                     _log.warning("log not rotated", reason=error.strerror)
                     await asyncio.sleep(_RETRY_SECONDS)
                     continue
-                await changed.wait()
+                if pace.should_poll(monotonic(), size, self._safe_pause(size)):
+                    watch.ignore_writes()
+                    await self._poll(pace, size)
+                    pace.reset()
+                else:
+                    await watch.next_write()
 
-    async def _do_what_is_due(self) -> None:
+    def _safe_pause(self, size: int) -> float:
+        """Return the seconds in which no burst can take the file to its limit."""
+        return min((self._policy.max_size - size) / _MAX_BYTES_A_SECOND, _MAX_PAUSE_SECONDS)
+
+    async def _poll(self, pace: Pace, size: int) -> None:
+        """Return when the log is silent, in a burst or near its limit.
+
+        A thread wakes up for a third of what the event loop needs. It is not one of the shared
+        threads, which busy logs would use up.
+        """
+        path, cancelled = os.fspath(self._current), threading.Event()
+
+        def poll(pause: float) -> None:
+            with suppress(FileNotFoundError):  # `run` handles a missing file
+                while not cancelled.is_set():
+                    time.sleep(pause)
+                    size = os.stat(path).st_size
+                    pause = self._safe_pause(size)
+                    if not pace.should_poll(monotonic(), size, pause):
+                        return
+
+        thread = ThreadPoolExecutor(1, "log size")
         try:
-            size = (self._directory / LOG).stat().st_size
+            await asyncio.wrap_future(thread.submit(poll, self._safe_pause(size)))
+        except RuntimeError as error:  # no new thread is allowed; inotify needs none
+            _log.debug("log size is not polled", reason=str(error))
+        finally:
+            cancelled.set()
+            thread.shutdown(wait=False)
+
+    async def _do_what_is_due(self, watch: LogWatch) -> int:
+        """Return the file's current size; if that is not known, the limit."""
+        try:
+            size = self._current.stat().st_size
         except FileNotFoundError:  # conmon may still write to the renamed file
             if _awaits_command(self._bundle):
                 await asyncio.to_thread(_check_free_space, self._directory)
                 await self._complete()
-            return
+            return self._policy.max_size
         if size >= self._policy.max_size:
+            watch.ignore_writes()  # a burst's events would keep the GIL from the renaming
             await self.rotate()
         elif self._needs_clean_up:
             await self._complete()
+        else:
+            return size
+        return self._policy.max_size
 
     async def rotate(self) -> None:
         """Rotate once; return when conmon writes to the new file or has exited.
 
         If conmon takes too long, `run` notices the new file later.
         """
-        await asyncio.to_thread(_check_free_space, self._directory)
         await asyncio.to_thread(_rename_files, self._directory)
         await self._complete()
 
     async def _complete(self) -> None:
         """Do the steps after the renaming."""
-        current = self._directory / LOG
+        current = self._current
         self._needs_clean_up = True
         with self._watches.watch(self._directory, inotify.MOVED_TO) as moved:
             if not current.exists() and _reopen_log(self._bundle):
@@ -106,7 +152,7 @@ class Rotator:
 
     def clean_up(self) -> None:
         """Delete excess files and compress the rest; always keep the newest."""
-        listed, current = rotated_files(self._directory), self._directory / LOG
+        listed, current = rotated_files(self._directory), self._current
         paths = [path for _, path in listed] + [current] * current.exists()
         surplus = sum(number >= max(1, self._policy.max_files) for number, _ in listed)
         for oldest, following in itertools.islice(itertools.pairwise(paths), surplus):
@@ -127,6 +173,7 @@ def _check_free_space(directory: Path) -> None:
 
 def _rename_files(directory: Path) -> None:
     """Rename each file to the next number, up to the gap that an interrupted call has left."""
+    _check_free_space(directory)
     files = rotated_files(directory)
     taken = {number for number, _ in files}
     gap = next(number for number in itertools.count(1) if number not in taken)

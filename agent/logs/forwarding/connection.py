@@ -5,6 +5,7 @@ import errno
 import socket
 import ssl
 from collections.abc import Mapping
+from contextlib import nullcontext
 from typing import Any
 
 import msgspec
@@ -16,7 +17,7 @@ from shoal.model.formats.addresses import host_and_port
 from shoal.model.logs.forwarding import Address
 
 TIMEOUT_SECONDS = 10.0
-"""Time limit for connecting and sending one message."""
+"""Time limit for connecting, and for sending one message."""
 
 
 class Message(msgspec.Struct, frozen=True):
@@ -47,11 +48,10 @@ class Connection:
             OSError: it failed (or `TimeoutError`, a subclass); the next call connects again.
         """
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
-                if self._address.kind in ("udp", "unixgram"):
-                    await self._send_datagram(message)
-                else:
-                    await self._write(message)
+            if self._address.kind in ("udp", "unixgram"):
+                await self._send_datagram(message)
+            else:
+                await self._write(message)
         except BaseException as error:
             self.close()
             if isinstance(error, OSError) and error.errno != errno.EMSGSIZE:
@@ -74,10 +74,14 @@ class Connection:
         self._datagrams = self._streams = None
 
     async def _send_datagram(self, message: Message) -> None:
-        loop = asyncio.get_running_loop()
         if self._datagrams is None:
-            self._datagrams = await self._open_datagrams()
-        await loop.sock_sendall(self._datagrams, message.data)
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                self._datagrams = await self._open_datagrams()
+        try:
+            self._datagrams.send(message.data)
+        except BlockingIOError:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                await asyncio.get_running_loop().sock_sendall(self._datagrams, message.data)
 
     async def _open_datagrams(self) -> socket.socket:
         address, loop = self._address, asyncio.get_running_loop()
@@ -91,15 +95,17 @@ class Connection:
         if self._streams is not None and self._streams[0].at_eof():
             self.close()  # the server has closed it
         if self._streams is None:
-            self._streams = await self._open_stream()
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                self._streams = await self._open_stream()
         reader, writer = self._streams
         writer.write(message.data)
-        await writer.drain()
-        if (
-            message.acknowledgement
-            and await _read(reader, len(message.acknowledgement)) != message.acknowledgement
-        ):
-            raise ConnectionError("the log server sent a wrong acknowledgement")
+        expected = message.acknowledgement
+        may_wait = expected or writer.transport.get_write_buffer_size()
+        # A timer for each line would cost more than the write.
+        async with asyncio.timeout(TIMEOUT_SECONDS) if may_wait else nullcontext():
+            await writer.drain()
+            if expected and await _read(reader, len(expected)) != expected:
+                raise ConnectionError("the log server sent a wrong acknowledgement")
 
     async def _open_stream(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         address = self._address

@@ -14,14 +14,14 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
 
 from agent.logs.forwarding.connection import Message
 from agent.logs.forwarding.line_parts import LinePart
-from agent.logs.lines import STDERR
+from agent.logs.lines import STDERR, instant
 from shoal.model.formats.numbers import parse_bool
 from shoal.model.logs.forwarding import FACILITIES, Address
 from shoal.model.logs.options import LogSource, log_details
@@ -29,6 +29,7 @@ from shoal.model.logs.options import LogSource, log_details
 _ERROR, _INFORMATION = 3, 6
 _CHUNK = 1408  # bytes of a GELF datagram without its 12-byte header; fits an Ethernet packet
 _MAX_CHUNKS = 128
+_SECOND_LENGTH = len("2026-01-01T00:00:00")
 _GZIP_WBITS = 31  # zlib's `wbits` for output with a gzip header
 _JOURNAL_PART_FIELDS = {
     "partial_message": "CONTAINER_PARTIAL_MESSAGE",
@@ -83,18 +84,21 @@ def _syslog(source: ForwardingSource, address: Address) -> Format:
     facility = FACILITIES[name] if name in FACILITIES else int(name)
     style, tag, pid = source.options.get("syslog-format", ""), source.tag, os.getpid()
     framed = address.kind == "tls" and style.startswith("rfc5424")
+    is_exact = style.endswith("micro")
+
+    @lru_cache(maxsize=2)  # the lines of a stream in one second share it
+    def header(time: str, severity: int) -> bytes:
+        priority, at = facility << 3 | severity, instant(time).astimezone()
+        if style.startswith("rfc5424"):
+            text = at.isoformat(timespec="microseconds" if is_exact else "seconds")
+            return f"<{priority}>1 {text} {source.host} {tag} {pid} {tag} - ".encode()
+        host = f"{source.host} " if style else ""
+        return f"<{priority}>{at:%b} {at.day:2d} {at:%H:%M:%S} {host}{tag}[{pid}]: ".encode()
 
     def message(line_part: LinePart) -> Sequence[Message]:
-        priority, at = facility << 3 | _severity(line_part), line_part.line.instant.astimezone()
-        if style.startswith("rfc5424"):
-            time = at.isoformat(
-                timespec="microseconds" if style.endswith("micro") else "seconds"
-            )
-            head = f"<{priority}>1 {time} {source.host} {tag} {pid} {tag} - "
-        else:
-            host = f"{source.host} " if style else ""
-            head = f"<{priority}>{at:%b} {at.day:2d} {at:%H:%M:%S} {host}{tag}[{pid}]: "
-        data = head.encode() + line_part.text + b"\n"
+        time = line_part.line.time
+        head = header(time if is_exact else time[:_SECOND_LENGTH], _severity(line_part))
+        data = head + line_part.text + b"\n"
         return (Message(b"%d %s" % (len(data), data) if framed else data),)
 
     return message

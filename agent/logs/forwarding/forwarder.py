@@ -39,12 +39,14 @@ class Position(msgspec.Struct, kw_only=True):
 
     def advance(self, line: LogLine) -> None:
         """Record that a line was sent."""
-        if line.time != self.time:
-            self.time, self.lines = line.time, 0
+        if (time := line.time) != self.time:
+            self.time, self.lines = time, 0
         self.lines += not line.first_timestamp
 
     def is_sent(self, line: LogLine) -> bool:
         """Whether a line was sent before. Call it in order, until it returns False."""
+        if not self.time:
+            return False
         # Of several lines with the same time, those that started earlier come first.
         if line.time == self.time and not line.first_timestamp:
             self.lines -= 1

@@ -70,11 +70,8 @@ class Tail:
 
     def catch_up(self) -> int:
         """Open rotated files and skip to the end if far behind; return bytes skipped."""
-        try:
-            while self.log.open_next():
-                continue
-        except FileNotFoundError:  # the container is being removed
-            self.ended = True
+        while self.log.open_next():
+            continue
         lag = self.log.end - self.offset
         if lag <= MAX_LAG_BYTES:
             return 0

@@ -163,3 +163,29 @@ async def test_unacknowledged_message_fails_and_can_be_resent(server: Server) ->
         await connection.send(Message(b"one", b"ok"))
     assert heard == [b"one", b"one"]
     connection.close()
+
+
+@pytest.mark.parametrize("kind", ["unix", "unixgram"])
+async def test_sending_times_out_if_server_does_not_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.setattr("agent.logs.forwarding.connection.TIMEOUT_SECONDS", 0.2)
+    path, is_stream = str(tmp_path / "s"), kind == "unix"
+    with (
+        socket.socket(
+            socket.AF_UNIX, socket.SOCK_STREAM if is_stream else socket.SOCK_DGRAM
+        ) as server,
+        closing(Connection(Address(kind=kind, path=path), {})) as connection,
+    ):
+        server.bind(path)
+        if is_stream:
+            server.listen()
+        await connection.send(Message(b"first"))
+
+        async def fill_buffers() -> None:
+            for _ in range(10_000):
+                await connection.send(Message(bytes(1000)))
+
+        with pytest.raises(TimeoutError):
+            await fill_buffers()
+        assert connection.failure is not None

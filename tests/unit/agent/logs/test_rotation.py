@@ -136,3 +136,24 @@ async def test_interrupted_renaming_deletes_no_file_early(tmp_path: Path) -> Non
     write(tmp_path / "log", [out(1, "new")])
     await rotator(tmp_path, max_files=3).rotate()
     assert await shown(tmp_path) == ["old\n", "new\n"]
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_slow_follower_gets_each_line_once_if_container_exits_during_rotation(
+    tmp_path: Path, is_removed: bool
+) -> None:
+    rotating, ended = rotator(tmp_path, max_files=9), asyncio.Event()
+    write(tmp_path / "log", [out(0, "0")])
+    with LogReader(Inotify()) as logs:
+        lines = logs.lines(tmp_path, LogQuery(follow=True), ended)
+        found = [(await anext(lines)).data]
+        for number in (1, 2):
+            await rotating.rotate()
+            write(tmp_path / "log", [out(number, str(number))])
+        await rotating.rotate()  # conmon has exited, and opens no new file
+        if is_removed:
+            found += [(await anext(lines)).data, (await anext(lines)).data]
+            (tmp_path / "log.1").unlink()  # a removal deletes the files in any order
+        ended.set()
+        found += [line.data async for line in lines]
+    assert found == [b"0\n", b"1\n", b"2\n"]
