@@ -8,8 +8,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
+from scripts.benchmarks.cost import logs
 
-PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {}
+PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
+    "logs": logs.measure,
+}
 
 
 def cost(parts: Sequence[str], rounds: int, others: Others) -> dict[str, Any]:
