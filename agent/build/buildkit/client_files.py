@@ -83,10 +83,8 @@ class ClientDirectory:
     async def _receive(self, target: Path, only: Sequence[str]) -> Origin:
         source, progress = self._source, self._progress.for_stage()
         if self._exclude is None:
-            root = self._target / "ignored"
-            await receive_texts(source, (_IGNORED,), root)
-            text = await asyncio.to_thread(context.read_text, root, _IGNORED)
-            self._exclude = clean_patterns((text or "").splitlines())
+            text = await receive_ignored(source, self._target / "ignored")
+            self._exclude = clean_patterns(text.splitlines())
         sending = source.session.directory(source.name, only=only, exclude=self._exclude)
         with progress.internal_step(self._title), progress.transfer(source.name) as count:
             async with sending as transfer:
@@ -95,6 +93,12 @@ class ClientDirectory:
                     return await self._kept.receive(source.name, key, transfer, count)
                 await update_copy(target, (), await transfer.read_list(), transfer, count)
                 return origin_of(target)
+
+
+async def receive_ignored(source: LocalSource, root: Path) -> str:
+    """Return the text of a directory's `.dockerignore`, which is empty if it has none."""
+    await receive_texts(source, (_IGNORED,), root)
+    return await asyncio.to_thread(context.read_text, root, _IGNORED) or ""
 
 
 async def receive_texts(source: LocalSource, names: Sequence[str], root: Path) -> None:

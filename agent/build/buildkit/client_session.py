@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,7 @@ _UPLOAD = "/moby.upload.v1.Upload/Pull"
 _CHECK_AGENT = "/moby.sshforward.v1.SSH/CheckAgent"
 _AGENT_ID = "buildkit.ssh.id"
 _CHUNK = 1 << 15
+_MAX_ENDING = 16
 _SECRETS = "/moby.buildkit.secrets.v1.Secrets/GetSecret"
 _DOCKER_HUB = "registry-1.docker.io"
 """The name under which clients look up the credentials for `docker.io`."""
@@ -53,6 +55,13 @@ class ClientSession:
         self.channel = channel
         self.methods = methods
         self.shared_key = shared_key
+        # Finished transfers whose client may not know that yet. gRPC cancels a dropped call.
+        self._ending: deque[Any] = deque(maxlen=_MAX_ENDING)
+
+    @property
+    def has_batches(self) -> bool:
+        """Whether the client offers `DiffCopyBatches`, as `shoal deploy` does."""
+        return DIFF_COPY_BATCHES in self.methods
 
     @property
     def _channel(self) -> Any:
@@ -83,7 +92,7 @@ class ClientSession:
             *_header("followpaths", only),
             *_header("exclude-patterns", exclude),
         ]
-        has_batches = DIFF_COPY_BATCHES in self.methods
+        has_batches = self.has_batches
         if has_batches:
             metadata.append((LIST_ROWS, "1"))
         method = DIFF_COPY_BATCHES if has_batches else _DIFF_COPY
@@ -92,10 +101,13 @@ class ClientSession:
             transfer = FileTransfer(call, has_batches=has_batches)
             yield transfer
             await transfer.finish()
+            if has_batches:  # waiting for its end would take a round trip
+                self._ending.append(call)
         except grpc.aio.AioRpcError as error:
             raise from_status(error) from error
         finally:
-            call.cancel()
+            if call not in self._ending:
+                call.cancel()
 
     async def upload(self, url: str) -> AsyncIterator[bytes]:
         """Yield the archive of `docker build -`, which the client identifies by URL."""

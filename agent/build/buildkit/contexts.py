@@ -3,6 +3,7 @@
 import asyncio
 import posixpath
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -10,7 +11,12 @@ from agent.build.builder import context, http_sources
 from agent.build.builder.context import Context, NamedContext
 from agent.build.builder.git_context import parse_repository
 from agent.build.builder.source_reader import Origin
-from agent.build.buildkit.client_files import ClientDirectory, LocalSource, receive_texts
+from agent.build.buildkit.client_files import (
+    ClientDirectory,
+    LocalSource,
+    receive_ignored,
+    receive_texts,
+)
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.connections import Sessions
 from agent.build.buildkit.definitions import IMAGE, RemoteSource
@@ -19,8 +25,9 @@ from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.build.buildkit.options import Options
 from agent.build.buildkit.progress import BuildProgress
 from agent.build.buildkit.remote_sources import NO_POLICIES, POLICY_SUFFIX, UPLOAD, fetch_source
+from shoal.common.aio.concurrent import first_error
 from shoal.common.masked_text import mask_passwords
-from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
 from shoal.model.formats.dockerignore import clean_patterns
 from shoal.model.formats.numbers import parse_bool
 
@@ -57,9 +64,14 @@ class BuildInput:
         """
         if self._options.context_url:
             return await self._remote_context(self._options.context_url)
-        text, ignored = await self._read_dockerfile()
+        source = await self._source("context", self._session.shared_key)
+        with first_error():
+            async with asyncio.TaskGroup() as group:
+                early = group.create_task(self._read_ignored_early(source), name=_IGNORED)
+                text, own_ignored = await self._read_dockerfile()
+        ignored = early.result() if own_ignored is None else own_ignored
         files = ClientDirectory(
-            await self._source("context", self._session.shared_key),
+            source,
             self._kept,
             self._work / "context",
             self._progress,
@@ -142,6 +154,16 @@ class BuildInput:
             if text is None:
                 return await asyncio.to_thread(context.open_context, root, name)
         return Context(root=root, dockerfile=text, name=name)
+
+    async def _read_ignored_early(self, source: LocalSource) -> str | None:
+        """Read the context's `.dockerignore` beside the Dockerfile, to save round trips.
+
+        After None it is read when a step needs the context, and any error is reported then.
+        """
+        if source.session.has_batches:
+            with suppress(ClusterError):
+                return await receive_ignored(source, self._work / "ignored")
+        return None
 
     async def _read_dockerfile(self) -> tuple[str, str | None]:
         """Return the Dockerfile's text, and that of its own `.dockerignore`, if any."""

@@ -118,7 +118,8 @@ class FileTransfer:
     async def finish(self) -> None:
         """Tell the client that no more files are needed."""
         await self._write([_Packet(type=_Packet.PACKET_FIN)])
-        await self._call.read()  # the client's own FIN
+        if not self._has_batches:  # Shoal's client needs no answer to its own FIN
+            await self._call.read()
 
     async def _write(self, packets: Sequence[Any]) -> None:
         """Send packets. If the client has ended the transfer, the next read raises why."""
