@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from proto.buildkit import control_pb2, filesync_pb2_grpc
-from shoal.cli.build.connections import serve_session, session_server
+from shoal.cli.build.connections import open_session, serve_session, session_server
 from shoal.cli.build.file_service import FileService
 from shoal.cli.client.api import Client
 from tests.e2e.cluster import Cluster
@@ -70,7 +70,8 @@ async def test_context_is_read_from_client_session(host: Cluster, tmp_path: Path
     with tempfile.TemporaryDirectory(dir="/tmp") as work:
         async with (
             contextlib.aclosing(Client(url, url.removeprefix("unix://"))) as client,
-            serve_session(client, server, Path(work, "session"), "version2", ""),
+            open_session(client, "version2", "") as session,
+            serve_session(session, server, Path(work, "session")),
         ):
             messages = await post(host, remote="client-session", session="version2")
     assert output_of(messages) == b"served\n"

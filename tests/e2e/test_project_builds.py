@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning, Output, Step
-from shoal.cli.build.services import BuiltImage, build_services
+from shoal.cli.build.services import BuiltImage, build_services, exposed_ports
 from shoal.cli.client.api import Client
 from shoal.cli.compose.implied_project import with_fallback_server
 from shoal.cli.compose.project import Project
@@ -40,6 +40,14 @@ class Builds:
             return await build_services(
                 client, project, project.services, self._report, no_cache=no_cache
             )
+
+    def exposed_ports(self, image: BuiltImage) -> tuple[str, ...]:
+        async def ask() -> tuple[str, ...]:
+            client = Client(self._url, self._url.removeprefix("unix://"))
+            async with contextlib.aclosing(client):
+                return await exposed_ports(client, image)
+
+        return asyncio.run(ask())
 
     def _report(self, service: str, event: BuildEvent) -> None:
         self.events.append(event)
@@ -135,7 +143,8 @@ def test_compose_build_keys_take_effect(host: Cluster, builds: Builds, tmp_path:
     ]
     assert warnings == ["build.cache_from", "build.platforms"]
     (image,) = json.loads(host.docker("m1", "inspect", "keys-other:1"))
-    assert built == {"web": BuiltImage("keys-web", image["Id"], ("81/tcp",))}
+    assert built == {"web": BuiltImage("keys-web", image["Id"])}
+    assert builds.exposed_ports(built["web"]) == ("81/tcp",)
     assert image["Config"]["Labels"]["team"] == "web"
     assert builds.run(project) == built
     assert not builds.output
@@ -218,7 +227,7 @@ def test_a_static_site_has_no_private_files(
     image = builds.run(project_of(tmp_path, files))["web"]
     found = host.docker("m1", "run", "--rm", image.id, "find", "/site", "-type", "f")
     assert sorted(found.split()) == [f"/site/{name}" for name in public]
-    assert image.exposed_ports == ("8080/tcp",)
+    assert builds.exposed_ports(image) == ("8080/tcp",)
 
 
 def test_static_site_falls_back_when_caddy_cannot_be_pulled(

@@ -13,6 +13,7 @@ from shoal.model.errors import InvalidArgument
 APP_VARIABLE = "SHOAL_APP"
 _APP = re.compile(r"\w[\w.-]*")
 _LISTED_APPS = 10
+ALL_APPS = APP_LIST.path(), {"all": "1"}
 
 
 def app_name(text: str) -> str:
@@ -81,4 +82,5 @@ async def selected_app(client: Client, arguments: argparse.Namespace) -> str:
 
 async def list_apps(client: Client) -> list[AppStatus]:
     """Return the apps that the user may see, also those that have only a history."""
-    return await client.get(APP_LIST.path(), list[AppStatus], query={"all": "1"})
+    path, query = ALL_APPS
+    return await client.get(path, list[AppStatus], query=query)

@@ -27,7 +27,12 @@ from shoal.cli.apps.deploy_request import (
     services_to_deploy,
 )
 from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
+from shoal.cli.apps.domain_flag import (
+    parse_domain_flags,
+    reads_of_domains,
+    remembered_domains,
+    with_domains,
+)
 from shoal.cli.apps.dry_run import report_plan
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
 from shoal.cli.apps.file_rows import FileRows
@@ -40,8 +45,13 @@ from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
+from shoal.cli.build.services import exposed_ports
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import (
+    add_connection_arguments,
+    expect_connections,
+    run_with_client,
+)
 from shoal.cli.client.version_check import require_release
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.project import Project, ProjectOptions
@@ -51,7 +61,7 @@ from shoal.common.compose.file_reader import STDIN
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.api.review_apps import ReviewRequest
-from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
+from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS, SETTINGS_REVEAL
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
@@ -136,6 +146,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_skip_data_check(parser)
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
+    expect_connections(parser, 3)  # two for a build, then one for the rollout
     parser.set_defaults(action=_run)
     add_json_result(parser)
 
@@ -198,6 +209,8 @@ async def deploy_folder(
         )
         review = await ReviewDeploy.begin(client, folder, request)
     app = review.existing_app if review else folder.name
+    if not review:
+        client.read_ahead(SETTINGS_REVEAL.path(app=app), *reads_of_domains(app))
     with ExitStack() as at_end:
         async with (
             noting_failure(client, app) if app and not options.dry_run else nullcontext()
@@ -296,7 +309,7 @@ async def _build_and_apply(
                 pull=options.pull,
             )
         if _publishes_exposed_ports(project):
-            exposed = built[implied_project.SERVICE].exposed_ports
+            exposed = await exposed_ports(rollout.client, built[implied_project.SERVICE])
             project = implied_project.with_published_ports(project, exposed)
             if not exposed:
                 display.note("The image has no EXPOSE, so the app publishes no port.")

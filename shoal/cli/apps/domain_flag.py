@@ -9,12 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.targets import app_status, service_spec
+from shoal.cli.apps.targets import app_status, service_spec, service_specs, services_read
 from shoal.cli.build.planning import exposes_port
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, Query
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps import HistoryEntry
-from shoal.model.api.shoal_routes import APP_HISTORY
+from shoal.model.api.shoal_routes import APP_HISTORY, APP_INSPECT
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY, with_flag_domain
@@ -91,6 +91,11 @@ def _public_ports(service: Mapping[str, Any]) -> set[str]:
     }
 
 
+def reads_of_domains(app: str) -> list[str | tuple[str, Query]]:
+    """Return the reads of `remembered_domains`."""
+    return [APP_HISTORY.path(app=app), APP_INSPECT.path(app=app), services_read(app)]
+
+
 async def remembered_domains(client: Client, project: Project) -> dict[str, str]:
     """Return the domains that the project's services got from an earlier `--domain`.
 
@@ -104,6 +109,7 @@ async def remembered_domains(client: Client, project: Project) -> dict[str, str]
     deployed = {}
     with contextlib.suppress(NotFound):
         deployed = {s.name: s for s in (await app_status(client, project.name)).services}
+    specs = await service_specs(client, project.name) if deployed else {}
     domains = {}
     for name in project.services:
         key = service_key(name)
@@ -111,8 +117,8 @@ async def remembered_domains(client: Client, project: Project) -> dict[str, str]
         if last is not None and last.state != VersionState.DEPLOYED and key in last.flag_hosts:
             domains[name] = last.flag_hosts[key]
         if service := deployed.get(key):
-            labels = (await service_spec(client, service)).labels
-            if given := flag_domains(labels):
+            spec = specs.get(service.id) or await service_spec(client, service)
+            if given := flag_domains(spec.labels):
                 domains[name] = given
     return domains
 

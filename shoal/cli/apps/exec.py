@@ -22,6 +22,7 @@ from shoal.cli.apps.terminal import (
     window,
 )
 from shoal.cli.client.api import Client
+from shoal.cli.client.command import expect_connections
 from shoal.cli.subcommands import set_action
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.errors import Unavailable
@@ -40,6 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_process_arguments(parser)
     add_app_argument(parser)
     set_action(parser, _execute, prepare=choose_tty)
+    expect_connections(parser, 2)  # the process's streams, then its exit status
     add("target", type=target_name, metavar="[APP/]SERVICE[.REPLICA]")
     add(
         "program", nargs=argparse.REMAINDER, metavar="COMMAND", help="default: sh"

@@ -7,7 +7,13 @@ from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
-from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
+from shoal.cli.apps.targets import (
+    find_target,
+    list_replicas,
+    qualified_name,
+    reads_of_target,
+    target_name,
+)
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
@@ -71,6 +77,7 @@ def _message(service: ServiceStatus) -> str:
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
+    client.read_ahead(*reads_of_target(arguments, arguments.target))
     name = await qualified_name(client, arguments, arguments.target)
     target = await find_target(client, name)
     if arguments.json:

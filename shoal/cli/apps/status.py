@@ -1,15 +1,15 @@
 """`shoal status`: the cluster's problems and each app's state. Exits 1 if something is down."""
 
 import argparse
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
-from shoal.cli.apps.targets import app_status, qualified_name, target_name
-from shoal.cli.client.api import Client
+from shoal.cli.apps.targets import app_status, qualified_name, reads_of_target, target_name
+from shoal.cli.client.api import Client, Query
 from shoal.cli.client.command import check_manager
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.subcommands import set_action
@@ -18,7 +18,13 @@ from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import NO_QUORUM, ON_ONE_NODE, Problem, ProblemKind, Severity
-from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
+from shoal.model.api.shoal_routes import (
+    API_VERSIONS,
+    APP_LIST,
+    APP_ROLLOUT,
+    NODE_DEPENDENCIES,
+    PROBLEMS,
+)
 from shoal.model.apps.names import service_name
 from shoal.model.errors import (
     ClusterError,
@@ -63,6 +69,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _check_and_show(client: Client, arguments: argparse.Namespace) -> int:
     """If this node has no manager, add to the error what that means for its tasks."""
+    client.read_ahead(API_VERSIONS.path(), PROBLEMS.path(), *_reads_of_apps(arguments))
     try:
         await check_manager(client)
         return await _show(client, arguments)
@@ -70,6 +77,17 @@ async def _check_and_show(client: Client, arguments: argparse.Namespace) -> int:
         if not (lack := await _lack_of_manager(client)):
             raise
         raise Unavailable(f"{error}\n{lack}").with_code(error.code) from error
+
+
+def _reads_of_apps(arguments: argparse.Namespace) -> Iterator[str | tuple[str, Query]]:
+    """Yield what `_show` reads with a quorum, if a name turns out to be that of an app."""
+    if app := (arguments.target or app_flag(arguments)).partition("/")[0]:
+        yield from reads_of_target(arguments, arguments.target)
+    else:
+        yield APP_LIST.path()
+    yield NODE_DEPENDENCIES.path()
+    if not arguments.json and (app := app or _app_of_directory(arguments)):
+        yield APP_ROLLOUT.path(app=app)
 
 
 async def _lack_of_manager(client: Client) -> str:

@@ -13,19 +13,21 @@ from msgspec import Struct
 from typing_extensions import override
 
 from shoal.cli.apps.app_selection import (
+    ALL_APPS,
     app_flag,
     app_name,
     current_app,
     list_apps,
     selected_app,
 )
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, Query
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key, service_name
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
 
 _LIVE, _UNWANTED = ("starting", "running"), ("shutdown", "remove")
 
@@ -60,6 +62,7 @@ class _Node(SwarmJSON, frozen=True, kw_only=True):
 
 
 class _Service(SwarmJSON, frozen=True, kw_only=True):
+    id: str = ""
     spec: ServiceSpec
 
 
@@ -108,6 +111,19 @@ async def service_spec(client: Client, service: ServiceStatus) -> ServiceSpec:
     return (await client.get(f"/services/{service.id}", _Service)).spec
 
 
+def services_read(app: str) -> tuple[str, Query]:
+    """Return the path and the query of `service_specs`."""
+    return "/services", {"filters": json.dumps({"label": [f"{APP_LABEL}={app}"]})}
+
+
+async def service_specs(client: Client, app: str) -> dict[str, ServiceSpec]:
+    """Return the specs of an app's services, by ID."""
+    path, query = services_read(app)
+    return {
+        found.id: found.spec for found in await client.get(path, list[_Service], query=query)
+    }
+
+
 async def qualified_name(
     client: Client,
     arguments: argparse.Namespace,
@@ -149,6 +165,14 @@ async def qualified_name(
         names = ", ".join(service.name for service in current.services)
         raise NotFound(f"app {text} not found, and app {current.name} has only {names}")
     return text
+
+
+def reads_of_target(
+    arguments: argparse.Namespace, text: str | None
+) -> list[str | tuple[str, Query]]:
+    """Return the reads that find a name and its app's status, if it starts with an app."""
+    status = APP_INSPECT.path(app=(text or app_flag(arguments)).partition("/")[0])
+    return [ALL_APPS, status] if text and "/" not in text else [status]
 
 
 async def qualified_service(client: Client, arguments: argparse.Namespace, text: str) -> str:
@@ -254,8 +278,9 @@ async def is_serving(client: Client, replica: Replica) -> bool:
 async def list_replicas(client: Client, target: Target) -> list[Replica]:
     """Return the tasks by service and slot, the newest of a slot first."""
     names = {service.id: service.name for service in target.services}
-    filters = json.dumps({"service": list(names)})
-    tasks = await client.get("/tasks", list[_Task], query={"filters": filters})
+    query = {"filters": json.dumps({"service": list(names)})}
+    client.read_ahead(("/tasks", query), "/nodes")
+    tasks = await client.get("/tasks", list[_Task], query=query)
     hosts = await node_names(client)
     tasks.sort(key=lambda t: (names[t.service_id], t.slot, -t.status.timestamp.timestamp()))
     replicas = [

@@ -15,7 +15,7 @@ import grpc
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.relay import CHUNK
-from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.model.build_protocol import DIFF_COPY_BATCHES
@@ -46,34 +46,57 @@ def session_server() -> grpc.aio.Server:
 
 
 @contextlib.asynccontextmanager
-async def serve_session(
-    client: Client, server: grpc.aio.Server, socket: Path, session_id: str, shared_key: str
-) -> AsyncIterator[None]:
-    """Serve a BuildKit session to the builder; `shared_key` keys its file cache."""
+async def build_channel(
+    client: Client, server: grpc.aio.Server, work: Path, session_id: str, shared_key: str
+) -> AsyncIterator[grpc.aio.Channel]:
+    """Serve a BuildKit session, and yield a gRPC channel to the builder.
+
+    The build ends if the channel disconnects.
+    """
+    upgrades = (
+        client.hijack("/grpc", protocol="h2c"),
+        open_session(client, session_id, shared_key),
+    )
+    async with contextlib.AsyncExitStack() as stack:
+        control, session = await run_all(map(stack.enter_async_context, upgrades))
+        async with (
+            _control_channel(control, work / "grpc") as channel,
+            serve_session(session, server, work / "session"),
+        ):
+            yield channel
+
+
+def open_session(
+    client: Client, session_id: str, shared_key: str
+) -> contextlib.AbstractAsyncContextManager[_Streams]:
+    """Open the connection of a session; `shared_key` keys the builder's file cache."""
     headers = [
         (f"{_HEADER}Uuid", session_id),
         (f"{_HEADER}Sharedkey", shared_key),
         *((f"{_HEADER}Grpc-Method", method) for method in _METHODS),
     ]
+    return client.hijack("/session", protocol="h2c", headers=headers)
+
+
+@contextlib.asynccontextmanager
+async def serve_session(
+    remote: _Streams, server: grpc.aio.Server, socket: Path
+) -> AsyncIterator[None]:
+    """Serve a session on its connection during the block."""
     server.add_insecure_port(f"unix:{quote(str(socket))}")
     try:
         await uninterrupted(server.start())
-        async with (
-            client.hijack("/session", protocol="h2c", headers=headers) as remote,
-            _piped(await open_unix_streams(socket), remote),
-        ):
+        async with _piped(await open_unix_streams(socket), remote):
             yield
     finally:
         await uninterrupted(server.stop(None))
 
 
 @contextlib.asynccontextmanager
-async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.aio.Channel]:
-    """Yield a gRPC channel to the builder; the build ends if it disconnects."""
-    async with (
-        client.hijack("/grpc", protocol="h2c") as remote,
-        grpc.aio.insecure_channel(f"unix:{quote(str(socket))}", options=_OPTIONS) as channel,
-    ):
+async def _control_channel(remote: _Streams, socket: Path) -> AsyncIterator[grpc.aio.Channel]:
+    async with grpc.aio.insecure_channel(
+        f"unix:{quote(str(socket))}", options=_OPTIONS
+    ) as channel:
         with create_server(str(socket), family=AF_UNIX) as listener:
             listener.setblocking(False)
             channel.get_state(try_to_connect=True)

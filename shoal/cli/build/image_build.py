@@ -18,14 +18,14 @@ from proto.buildkit import (
     ssh_pb2_grpc,
 )
 from shoal.cli.build.caches import Caches
-from shoal.cli.build.connections import control_channel, serve_session, session_server
+from shoal.cli.build.connections import build_channel, session_server
 from shoal.cli.build.credential_services import LoginService, SecretService
 from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning
 from shoal.cli.build.file_service import FileService
 from shoal.cli.build.local_inputs import read_secrets, served_directories
 from shoal.cli.build.progress import Progress
 from shoal.cli.build.settings import BuildSettings
-from shoal.cli.build.solve_request import directory_name, solve_request
+from shoal.cli.build.solve_request import directory_name, needs_worker, solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import socket_directory
@@ -61,7 +61,7 @@ class ImageBuild:
 
         `images` has the image IDs of services used as contexts.
 
-        `group` identifies builds that run their shared steps only once.
+        `group` identifies builds that run their shared steps only once; a single one has none.
 
         Raises:
             BuildFailed: for any reason.
@@ -89,15 +89,14 @@ class ImageBuild:
         caches = await asyncio.to_thread(Caches, self._settings, self._project.directory)
         for warning in caches.warnings:
             self._report(BuildWarning(warning))
-        async with (
-            control_channel(self._client, work / "grpc") as channel,
-            self._session(work, caches),
-        ):
+        async with self._connected(work, caches) as channel:
             control: Any = control_pb2_grpc.ControlStub(channel)
-            workers = await control.ListWorkers(control_pb2.ListWorkersRequest())
-            request = solve_request(self._settings, images, workers.record[0], platform.node())
+            worker = control_pb2.WorkerRecord()
+            if group or needs_worker(self._settings):  # it takes a round trip
+                worker = (await control.ListWorkers(control_pb2.ListWorkersRequest())).record[0]
+            request = solve_request(self._settings, images, worker, platform.node())
             request.Ref = request.Session = self._id
-            if BUILD_GROUP in workers.record[0].Labels:  # hosts before 0.3 would refuse it
+            if group and BUILD_GROUP in worker.Labels:  # hosts before 0.3 would refuse it
                 request.FrontendAttrs[BUILD_GROUP] = group
             request.Cache.CopyFrom(caches.options)
             if len(self._settings.platforms) > 1:
@@ -114,7 +113,8 @@ class ImageBuild:
         return str(facts["containerimage.config.digest"])
 
     @contextlib.asynccontextmanager
-    async def _session(self, work: Path, caches: Caches) -> AsyncIterator[None]:
+    async def _connected(self, work: Path, caches: Caches) -> AsyncIterator[grpc.aio.Channel]:
+        """Serve the build's session, and yield the channel to the builder."""
         settings, project = self._settings, self._project
         directories = await uninterrupted(asyncio.to_thread(served_directories, settings, work))
         files = FileService(directories, project.private_files)
@@ -129,5 +129,5 @@ class ImageBuild:
             secrets_pb2_grpc.add_SecretsServicer_to_server(secrets, server)
             ssh_pb2_grpc.add_SSHServicer_to_server(SshService(agents), server)
             content_pb2_grpc.add_ContentServicer_to_server(caches, server)
-            async with serve_session(self._client, server, work / "session", self._id, key):
-                yield
+            async with build_channel(self._client, server, work, self._id, key) as channel:
+                yield channel

@@ -20,11 +20,10 @@ from shoal.common.random_values import new_hex_id
 
 
 class BuiltImage(Struct, frozen=True):
-    """A built image. `exposed_ports` have the form `80/tcp`."""
+    """A built image."""
 
     name: str
     id: str
-    exposed_ports: tuple[str, ...] = ()
 
 
 class _Config(Struct, frozen=True, rename="pascal"):
@@ -52,9 +51,10 @@ async def build_services(
     """
     wanted = [name for name in names if "build" in project.services[name]]
     ids: dict[str, str] = {}
-    built, group = {}, new_hex_id()
+    built, builds = {}, plan_builds(project, wanted)
+    group = new_hex_id() if len(builds) > 1 else ""
     proxies = DockerConfig.load(project.environment).proxy_variables(client.url)
-    for name, own in plan_builds(project, wanted).items():
+    for name, own in builds.items():
         settings = replace(
             own,
             args={**proxies, **own.args},
@@ -65,8 +65,11 @@ async def build_services(
             client, project, name, settings, partial(report, name)
         ).run(ids, group)
         if name in wanted:
-            config = (await client.get(f"/images/{ids[name]}/json", _Inspected)).config
-            built[name] = BuiltImage(
-                settings.tags[0], ids[name], tuple(config.exposed_ports or ())
-            )
+            built[name] = BuiltImage(settings.tags[0], ids[name])
     return built
+
+
+async def exposed_ports(client: Client, image: BuiltImage) -> tuple[str, ...]:
+    """Return the ports that an image exposes, in the form `80/tcp`."""
+    config = (await client.get(f"/images/{image.id}/json", _Inspected)).config
+    return tuple(config.exposed_ports or ())

@@ -43,6 +43,12 @@ def choose_platform(wanted: Sequence[str], worker: Any) -> str:
     )
 
 
+def needs_worker(settings: BuildSettings) -> bool:
+    """Whether `solve_request` reads the builder's platforms or labels."""
+    addresses = (entry.partition("=")[2] for entry in settings.extra_hosts)
+    return len(settings.platforms) > 1 or HOST_GATEWAY in addresses
+
+
 def solve_request(
     settings: BuildSettings, images: Mapping[str, str], worker: Any, machine: str
 ) -> Any:

@@ -12,13 +12,21 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from shoal.cli.client.read_ahead import ReadAhead
 from shoal.cli.client.waiting import reminding
 from shoal.common.engine_http.client import Response, Streams
 from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request, build_target
 from shoal.common.engine_http.error_statuses import error_from_status
-from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.response_parser import ResponseHead, parse_error
 from shoal.common.engine_http.unix_client import UnixClient
-from shoal.model.errors import ErrorCode, Internal, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    ErrorCode,
+    Internal,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 
 T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
@@ -42,8 +50,18 @@ class Client:
         self.url = url
         self.headers: dict[str, str] = {}
         self._client = UnixClient(url, Path(socket), self.headers.items, wait_seconds=0)
+        self._read_ahead = ReadAhead(self._client)
+
+    def read_ahead(self, *reads: str | tuple[str, Query]) -> None:
+        """Announce the next GETs in their order, each as a path or as a path and a query.
+
+        They are sent together when the first is made. The command may leave out any of them.
+        """
+        pairs = ((read, ()) if isinstance(read, str) else read for read in reads)
+        self._read_ahead.announce([build_target(path, query=query) for path, query in pairs])
 
     async def aclose(self) -> None:
+        await self._read_ahead.aclose()
         await self._client.aclose()
 
     async def get(self, path: str, kind: type[T], *, query: Query | None = None) -> T:
@@ -52,7 +70,7 @@ class Client:
 
     async def head(self, path: str, *, query: Query) -> Mapping[str, str]:
         """Return the headers of a response, with names in lower case."""
-        async with self._client.send(
+        async with self._send_alone(
             Request("HEAD", build_target(path, query=query))
         ) as response:
             await _check_status(response)
@@ -103,6 +121,12 @@ class Client:
         request = _request(
             method, build_target(path, query=query or {}), body, (headers or {}).items()
         )
+        if fetched := await self._read_ahead.response_to(method, request.target):
+            head, content = fetched
+            if head.is_error:
+                raise _error(head, content)
+            yield _as_chunks(content)
+            return
         async with self._client.send(request) as response:
             await _check_status(response)
             yield response.body
@@ -119,11 +143,17 @@ class Client:
     ) -> AsyncIterator[Streams]:
         """POST with `Upgrade` and yield the raw connection. `write_eof` ends only the input."""
         request = _request("POST", build_target(path, query=query or {}), body, headers)
-        async with self._client.send(replace(request, upgrade=protocol)) as response:
+        async with self._send_alone(replace(request, upgrade=protocol)) as response:
             await _check_status(response)
             if response.hijacked is None:
                 raise Internal(f"{self.url} did not upgrade the connection for {path}")
             yield response.hijacked
+
+    @asynccontextmanager
+    async def _send_alone(self, request: Request) -> AsyncIterator[Response]:
+        await self._read_ahead.response_to(request.method, request.target)
+        async with self._client.send(request) as response:
+            yield response
 
 
 def _request(method: str, target: str, body: object, headers: Iterable[Header]) -> Request:
@@ -136,14 +166,22 @@ def _request(method: str, target: str, body: object, headers: Iterable[Header]) 
 
 
 async def _check_status(response: Response) -> None:
-    """Raise the error in a response, including all of its refusals."""
     if response.is_error:
-        body = parse_error(response.status, await response.read())
-        if body.code == ErrorCode.UNKNOWN_ROUTE:
-            advice = "this command needs a newer Shoal on the cluster: upgrade it"
-            raise UnknownRoute(f"{advice} ({body.message})")
-        error = error_from_status(response.status, body.all_lines, body.code)
-        seconds = response.headers.get("retry-after", "")
-        if isinstance(error, Unavailable) and seconds.isdecimal():
-            error.retry_after = float(seconds)
-        raise error
+        raise _error(response.head, await response.read())
+
+
+def _error(head: ResponseHead, content: bytes) -> ClusterError:
+    """Return the error in a response, including all of its refusals."""
+    body = parse_error(head.status, content)
+    if body.code == ErrorCode.UNKNOWN_ROUTE:
+        advice = "this command needs a newer Shoal on the cluster: upgrade it"
+        return UnknownRoute(f"{advice} ({body.message})")
+    error = error_from_status(head.status, body.all_lines, body.code)
+    seconds = head.headers.get("retry-after", "")
+    if isinstance(error, Unavailable) and seconds.isdecimal():
+        error.retry_after = float(seconds)
+    return error
+
+
+async def _as_chunks(content: bytes) -> AsyncIterator[bytes]:
+    yield content

@@ -6,7 +6,7 @@ import io
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator, Sequence
 from contextlib import (
     AsyncExitStack,
     aclosing,
@@ -15,6 +15,8 @@ from contextlib import (
 )
 from pathlib import Path
 from tempfile import TemporaryDirectory
+
+from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.dial_stdio import open_socket
@@ -31,10 +33,12 @@ from shoal.cli.client.relay import relay
 from shoal.cli.client.revocation import check_not_revoked
 from shoal.cli.client.saved_clusters import SavedCluster
 from shoal.cli.client.selection import name_cluster, select
-from shoal.cli.client.ssh import ssh_dialer
+from shoal.cli.client.ssh_dialer import ssh_dialer
 from shoal.cli.client.version_check import check_version
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
+from shoal.model.api.docker_routes import INFO
+from shoal.model.api.shoal_routes import API_VERSIONS
 from shoal.model.errors import ErrorCode, FailedPrecondition, Unavailable
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
@@ -69,6 +73,14 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def expect_connections(parser: argparse.ArgumentParser, count: int) -> None:
+    """Declare how many connections a command uses, so that SSH opens them in advance.
+
+    A hijacked connection is not used again. sshd allows ten at a time by default.
+    """
+    parser.set_defaults(spare_channels=count - 1)
+
+
 def run_with_client(
     arguments: argparse.Namespace,
     verb: Callable[[Client, argparse.Namespace], Awaitable[int]],
@@ -79,7 +91,10 @@ def run_with_client(
     """Connect, check the version, and run the command. Ctrl-C and SIGTERM cancel it."""
 
     async def main() -> int:
-        async with connect_as_asked(arguments, uses_default=uses_default_cluster) as client:
+        first = [API_VERSIONS.path()] if needs_manager else []
+        async with connect_as_asked(
+            arguments, uses_default=uses_default_cluster, first_reads=first
+        ) as client:
             if needs_manager:
                 await check_manager(client)
             return await verb(client, arguments)
@@ -123,17 +138,34 @@ def run_command(command: Callable[[], Awaitable[int]]) -> int:
 
 @asynccontextmanager
 async def connect_as_asked(
-    arguments: argparse.Namespace, *, uses_default: bool = True, avoid: Container[str] = ()
+    arguments: argparse.Namespace,
+    *,
+    uses_default: bool = True,
+    avoid: Container[str] = (),
+    first_reads: Sequence[str] = (),
 ) -> AsyncIterator[Client]:
     """Connect to what flags or variables name, or else to the default cluster, and name it.
 
-    Of a saved cluster's managers, those whose node IDs are in `avoid` are not used.
+    Of a saved cluster's managers, those whose node IDs are in `avoid` are not used. The paths
+    in `first_reads` are read ahead with the request that identifies a manager.
     """
+
+    @asynccontextmanager
+    async def connect_to(endpoint: Endpoint) -> AsyncIterator[Client]:
+        if isinstance(endpoint, SshEndpoint):
+            endpoint = replace(
+                endpoint, spare_channels=vars(arguments).get("spare_channels", 0)
+            )
+        async with connect(endpoint) as client:
+            if first_reads:
+                client.read_ahead(INFO.path(), *first_reads)
+            yield client
+
     target = select(arguments, uses_default=uses_default)
     if isinstance(target, SavedCluster):
-        cluster, connection = target, connect_to_manager(target, connect, avoid)
+        cluster, connection = target, connect_to_manager(target, connect_to, avoid)
     else:
-        cluster, connection = None, connect(target)
+        cluster, connection = None, connect_to(target)
     async with connection as client:
         await name_cluster(client, arguments, cluster)
         yield client

@@ -37,6 +37,8 @@ class SshEndpoint(Struct, frozen=True, kw_only=True):
     is_docker: bool = False
     """Connect to the host's Docker Engine instead of Shoal."""
     connect_seconds: int = 30
+    spare_channels: int = 0
+    """How many more connections to open in the background after the first."""
 
 
 class TlsEndpoint(Struct, frozen=True, kw_only=True):

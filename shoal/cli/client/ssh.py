@@ -1,4 +1,4 @@
-"""Connections to a host's socket through the user's `ssh`, which runs `shoal dial-stdio` there.
+"""Runs commands on a host through the user's `ssh`.
 
 Keys, agents, jump hosts and `~/.ssh/config` therefore work as usual. A command's connections
 share one login, so ssh prompts for a password or key touch only once.
@@ -13,16 +13,14 @@ import socket
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from shutil import which
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
 from shoal.cli.client.endpoint import SshEndpoint
-from shoal.cli.client.relay import Dial, RemoteConnection
 from shoal.common.aio.child_processes import child_process
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import FailedPrecondition
 
 _OPTIONS = (
     "ControlMaster=auto",
@@ -32,7 +30,8 @@ _OPTIONS = (
     "RemoteCommand=none",
     "ClearAllForwardings=yes",
 )
-_NO_SUCH_COMMAND = 127
+_NO_NEW_LOGIN = "-oProxyCommand=false"
+"""If sshd refuses a session (`MaxSessions`), ssh would connect and log in once more."""
 SSH_FAILED = 255
 """The exit status of ssh for its own errors."""
 _AUTHENTICATED = re.compile(
@@ -74,12 +73,13 @@ class SshLogin:
         self._ssh += ["-l", endpoint.user] if endpoint.user else []
         self._ssh += ["-p", str(endpoint.port)] if endpoint.port else []
 
-    async def log_in(self, command: str) -> Finished:
-        """Run the first command from the terminal's session, so that ssh can prompt."""
-        words = *self._ssh, "-oLogLevel=VERBOSE", "--", self._host, command
+    async def log_in(self, command: str = "") -> Finished:
+        """Log in from the terminal's session, so that ssh can prompt, and run any command."""
+        rest = ("--", self._host, command) if command else ("-fN", "--", self._host)
+        words = *self._ssh, "-oLogLevel=VERBOSE", *rest
         with TemporaryFile() as errors:  # no pipe: a jump host's process would keep it open
             process = await asyncio.create_subprocess_exec(
-                *words, stdin=DEVNULL, stdout=PIPE, stderr=errors
+                *words, stdin=DEVNULL, stdout=PIPE if command else DEVNULL, stderr=errors
             )
             try:
                 output, _ = await process.communicate()
@@ -91,7 +91,7 @@ class SshLogin:
             log = errors.read().decode(errors="replace")
         for name, address in _AUTHENTICATED.findall(log):  # jump hosts come first
             self.address = address or name
-        return Finished(await process.wait(), output, _NO_ERROR.sub("", log).strip())
+        return Finished(await process.wait(), output or b"", _NO_ERROR.sub("", log).strip())
 
     async def aclose(self) -> None:
         log_out = [*self._ssh, "-O", "exit", "--", self._host]
@@ -100,7 +100,7 @@ class SshLogin:
 
     @asynccontextmanager
     async def start(
-        self, command: str, errors: IO[bytes] | int = DEVNULL
+        self, command: str, errors: IO[bytes] | int = DEVNULL, *, may_log_in: bool = True
     ) -> AsyncIterator["RemoteProcess"]:
         """Run a command during the block."""
         # No pipes: the shared login keeps them open, and asyncio would wait for that to end.
@@ -108,7 +108,8 @@ class SshLogin:
         async with contextlib.AsyncExitStack() as stack:
             to_input, stdin = map(stack.enter_context, socket.socketpair())
             from_output, stdout = map(stack.enter_context, socket.socketpair())
-            words = *self._ssh, "--", self._host, command
+            options = () if may_log_in else (_NO_NEW_LOGIN,)
+            words = *self._ssh, *options, "--", self._host, command
             process = await stack.enter_async_context(
                 child_process(*words, stdin=stdin, stdout=stdout, stderr=errors)
             )
@@ -156,53 +157,3 @@ def for_any_shell(script: str) -> str:
 def marked(words: Sequence[str]) -> str:
     """Return a script that prints `OUTPUT_MARK` and runs a program."""
     return f"echo {shlex.quote(OUTPUT_MARK.decode().strip())}; exec {shlex.join(words)}"
-
-
-@asynccontextmanager
-async def ssh_dialer(endpoint: SshEndpoint, directory: Path) -> AsyncIterator[Dial]:
-    """Keep an SSH login open during the block. `directory` must be private."""
-    words = _remote_command(endpoint)
-    async with contextlib.aclosing(SshLogin(endpoint, directory)) as login:
-        # The plain command comes first: an account may be restricted to exactly that.
-        command = shlex.join(words)
-        first = await login.log_in(command)
-        if is_noisy := bool(first.output) and not first.status:
-            command = for_any_shell(marked(words))
-            first = await login.log_in(command)
-            first = first._replace(output=first.output.split(OUTPUT_MARK, 1)[-1])
-        _check_login(endpoint, first)
-        yield partial(_dial, login, command, is_noisy=is_noisy)
-
-
-def _remote_command(endpoint: SshEndpoint) -> list[str]:
-    if endpoint.is_docker:  # the account's DOCKER_HOST may already point to Shoal
-        path = endpoint.path or "/var/run/docker.sock"
-        return ["docker", "-H", f"unix://{path}", "system", "dial-stdio"]
-    return ["shoal", "dial-stdio", *([endpoint.path] if endpoint.path else [])]
-
-
-def _check_login(endpoint: SshEndpoint, login: Finished) -> None:
-    reason = login.errors.removeprefix("shoal: ")
-    is_missing = login.status == _NO_SUCH_COMMAND and not endpoint.is_docker
-    if is_missing or "invalid choice: 'dial-stdio'" in reason:
-        raise FailedPrecondition(
-            f"{endpoint.host} has no shoal on its PATH, or an older one: run ./scripts/install"
-            " of a current Shoal there"
-        )
-    if login.status:
-        raise Unavailable(f"{endpoint.url}: {reason or f'ssh ended with {login.status}'}")
-    if printed := login.output[:60].decode(errors="replace"):
-        raise FailedPrecondition(
-            f"the shell on {endpoint.host} prints {printed!r} at login: make its start-up"
-            " files silent when there is no terminal"
-        )
-
-
-@asynccontextmanager
-async def _dial(
-    login: SshLogin, command: str, *, is_noisy: bool
-) -> AsyncIterator[RemoteConnection]:
-    async with login.start(command) as process:
-        if is_noisy:
-            await process.skip_login_output()
-        yield RemoteConnection.of(process.reader, process.writer)

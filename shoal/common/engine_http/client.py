@@ -6,7 +6,15 @@ unchanged. A broken connection raises `Unavailable`; timeouts are the caller's j
 """
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Sequence,
+)
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -22,6 +30,7 @@ from shoal.common.engine_http.response_parser import (
 from shoal.model.errors import ClusterError, Unavailable
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Fetched = tuple[ResponseHead, bytes]
 
 _READ_BYTES = 64 << 10
 _MAX_LINE_BYTES = 8 << 20
@@ -68,6 +77,10 @@ class Exchange:
         if response.hijacked is not None and self._upload is not None:
             await self._upload  # the caller's bytes must follow the body
         return response
+
+    async def next_response(self) -> "Response":
+        """Wait for the head of the response to the next pipelined GET."""
+        return Response(self, await self._read_head(), "GET")
 
     async def _read_head(self) -> ResponseHead:
         try:
@@ -153,14 +166,14 @@ class Response:
         self.head = head
         self.status, self.headers = head.status, head.headers
         self._decoder = BodyDecoder(head, method)
+        self._is_pipelined = False
         self.body: AsyncIterator[bytes] = self._content()
         is_hijacked = self._decoder.ends_with_connection and head.is_hijack
         self.hijacked = (exchange.reader, exchange.writer) if is_hijacked else None
 
     @property
     def is_error(self) -> bool:
-        """Whether the status is an error or a redirect; 304 ("already done") is neither."""
-        return self.status >= 300 and self.status != 304
+        return self.head.is_error
 
     @property
     def keeps_connection(self) -> bool:
@@ -178,6 +191,11 @@ class Response:
                     f"{self.exchange.server} sent too long a response: over {limit} bytes"
                 )
         return b"".join(chunks)
+
+    async def read_pipelined(self) -> bytes:
+        """Return the whole body, and leave the response that follows it unread."""
+        self._is_pipelined = not self._decoder.ends_with_connection
+        return await self.read()
 
     async def lines(self) -> AsyncIterator[bytes]:
         """Yield the complete lines of the body, each with its line break."""
@@ -217,8 +235,10 @@ class Response:
 
     async def _receive(self) -> tuple[bytes, bytes]:
         """Read more of the body; return (raw bytes, content), both empty at EOF."""
+        reader = self.exchange.reader
+        size = self._decoder.known_bytes if self._is_pipelined else _READ_BYTES
         try:
-            data = await self.exchange.reader.read(_READ_BYTES)
+            data = await (reader.read(size) if size else reader.readline())
             content = self._decoder.feed(data)
         except (OSError, ValueError) as error:
             raise self.exchange.failure(error) from error
@@ -269,6 +289,25 @@ class Client:
                 return msgspec.json.decode(await response.read() or b"null")
             except msgspec.DecodeError as error:
                 raise Unavailable(f"{self._server} sent invalid JSON: {error}") from error
+
+    async def pipeline(self, targets: Sequence[str]) -> AsyncGenerator[Fetched, None]:
+        """Send several GETs at once on one connection, and yield their responses in order.
+
+        A server may close the connection after any response; the next then raises Unavailable.
+        """
+        requests = [Request("GET", target) for target in targets]
+        heads = b"".join(encode_head(request, self._headers()) for request in requests)
+        response, is_kept = await self._start(heads, requests[0]), False
+        try:
+            for _ in requests[1:]:
+                yield response.head, await response.read_pipelined()
+                response = await response.exchange.next_response()
+            body = await response.read()
+            is_kept = self._keep(response)
+            yield response.head, body
+        finally:
+            if not is_kept:
+                await response.exchange.close()
 
     async def _start(self, head: bytes, request: Request) -> Response:
         return await self._start_on(await self._connect(), head, request)

@@ -22,6 +22,11 @@ class ResponseHead(msgspec.Struct, frozen=True):
     raw: bytes
 
     @property
+    def is_error(self) -> bool:
+        """Whether the status is an error or a redirect; 304 ("already done") is neither."""
+        return self.status >= 300 and self.status != 304
+
+    @property
     def is_chunked(self) -> bool:
         return "chunked" in self.headers.get("transfer-encoding", "").lower()
 
@@ -79,6 +84,11 @@ class BodyDecoder:
         self.ended = not (self._is_chunked or self._remaining or self.ends_with_connection)
         self._line = b""
         self._after_chunk = self._in_trailers = False
+
+    @property
+    def known_bytes(self) -> int:
+        """How many of the next bytes are known to belong to the body."""
+        return self._remaining
 
     def feed(self, data: bytes) -> bytes:
         """Decode the next body bytes; ValueError on bad framing or trailing data."""

@@ -15,7 +15,7 @@ from shoal.cli.build.file_service import FileService
 from shoal.cli.build.local_inputs import served_directories
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.build.settings import BuildSettings
-from shoal.cli.build.solve_request import solve_request
+from shoal.cli.build.solve_request import needs_worker, solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -191,3 +191,17 @@ def test_proxy_variables_come_from_docker_cli_config(
         ' "ssh://a": {"noProxy": "a.test"}}}'
     )
     assert DockerConfig(tmp_path).proxy_variables(host) == proxies
+
+
+@pytest.mark.parametrize(
+    ("build", "is_needed"),
+    [
+        ("extra_hosts: [db=192.0.2.7], platforms: [linux/amd64]", False),
+        ("extra_hosts: ['gate:host-gateway']", True),
+        ("platforms: [linux/arm64, linux/amd64]", True),
+    ],
+)
+def test_builder_is_asked_only_for_its_gateway_or_platform(
+    tmp_path: Path, build: str, is_needed: bool
+) -> None:
+    assert needs_worker(settings_of(tmp_path, build)) == is_needed

@@ -1,5 +1,6 @@
 """Managers that answer what a laptop asks when it connects, and stand in for ssh logins."""
 
+import json
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -56,7 +57,8 @@ class FakeCluster:
         } | self.answers
         if request.path not in answers:
             return web.json_response({"message": "page not found"}, status=404)
-        return web.json_response(answers[request.path])
+        line = f"{json.dumps(answers[request.path])}\n"  # also a stream of one event
+        return web.json_response(text=line)
 
 
 class Hosts:

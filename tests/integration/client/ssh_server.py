@@ -31,7 +31,9 @@ def write_program(path: Path, command: str) -> None:
 
 
 @contextmanager
-def ssh_server(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+def ssh_server(
+    run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, settings: str = ""
+) -> Iterator[str]:
     """Yield the URL of an sshd with /run at `run` and PATH at `tmp_path/host`."""
     port, key = free_port(), tmp_path / "key"
     subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
@@ -41,6 +43,7 @@ def ssh_server(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
         f"ListenAddress 127.0.0.1:{port}\nHostKey {key}\nAuthorizedKeysFile {key}.pub\n"
         "StrictModes no\nAuthenticationMethods publickey\nDisableForwarding yes\n"
         f"KexAlgorithms curve25519-sha256\nSetEnv PATH={tmp_path}/host HOME={tmp_path}\n"
+        f"{settings}\n"
     )
     write_program(tmp_path / "host" / "shoal", f'exec {sys.executable} -P -m shoal.cli "$@"')
     ssh = f"{shutil.which('ssh')} -F none -i {key} -oUserKnownHostsFile={tmp_path}/known"
