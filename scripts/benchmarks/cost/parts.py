@@ -8,10 +8,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
-from scripts.benchmarks.cost import logs
+from scripts.benchmarks.cost import logs, ssh
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
     "logs": logs.measure,
+    "ssh": ssh.measure,
 }
 
 
