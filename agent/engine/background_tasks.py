@@ -49,6 +49,7 @@ class BackgroundTasks:
         self._preparer = preparer
         self._events = events
         self._clock = clock
+        self._created_at = clock.now()
         self._watches = watches
         self._log_forwarding = log_forwarding
         self._run_loop = run_loop
@@ -126,7 +127,8 @@ class BackgroundTasks:
 
         def set_health(health: Health) -> None:
             before, container.health = container.health, health
-            container.notify_change()
+            if not health_check.stays_healthy(before, health):
+                container.notify_change()
             if before is not None and before.status != health.status:
                 self._events.publish(
                     "container",
@@ -143,6 +145,7 @@ class BackgroundTasks:
             container.id,
             early if container.record.owner else None,
             container.probe_outage,
+            is_adopted=started < self._created_at,
         )
         unseen = Prober(self._runtime, self._clock, container.id)
         trial = container.health_trial = container.health_trial or Trial()

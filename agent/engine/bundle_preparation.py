@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -40,6 +41,7 @@ from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
 from agent.volumes import image_content
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.clock import Clock
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.container import BindOptions, HostConfig
@@ -90,7 +92,9 @@ class BundlePreparer:
         shared: SharedNamespaces,
         links: Links,
         plugin_mounts: PluginVolumeMounts,
+        clock: Clock,
     ) -> None:
+        self._clock = clock
         self.volumes = volumes
         self._host_features = host_features
         self._images = images
@@ -98,6 +102,7 @@ class BundlePreparer:
         self._links = links
         self.prepared_mounts = plugin_mounts.prepared
         self.plugin_mounts = plugin_mounts
+        self._last_execs = WeakKeyDictionary[Container, tuple[object, Mapping[str, Any]]]()
 
     async def mount_root(self, container: Container) -> Path:
         layers = await self._images.layers(container.record.image_id)
@@ -189,8 +194,20 @@ class BundlePreparer:
     async def exec_process(
         self, container: Container, request: ExecRequest, user: str
     ) -> Mapping[str, Any]:
-        """Return the OCI process for an exec in a running container."""
-        return await asyncio.to_thread(self._exec_process, container, request, user)
+        """Return the OCI process for an exec in a running container.
+
+        Health checks repeat their request, so the last result is kept until an input changes.
+        """
+        root = f"{container.directory}/{ROOT}/{rootfs.MERGED}"
+        accounts = rootfs.accounts_version(root, self._clock.now())
+        links = self._links.environment(container)
+        inputs = (request, user, container.record, container.secret_env, links, accounts)
+        last = self._last_execs.get(container)
+        if accounts is not None and last is not None and last[0] == inputs:
+            return last[1]
+        process = await asyncio.to_thread(self._exec_process, container, request, user)
+        self._last_execs[container] = inputs, process
+        return process
 
     def adoption_bundle(self, container: Container) -> Bundle:
         """Return the minimal bundle that the runtime needs to adopt a running container."""

@@ -168,6 +168,7 @@ class Engine:
             SharedNamespaces(self.find),
             legacy_links,
             PluginVolumeMounts(self.plugins, PreparedMounts(state / "parts")),
+            clock,
         )
         self.restarts = RestartCounts()
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)

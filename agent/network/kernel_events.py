@@ -52,6 +52,8 @@ class KernelEvents:
         self._generation = Channel(NETLINK_NETFILTER)
         self._firewalls_changed = True
         self._routes_changed = True
+        self._known: Mapping[str, rt.Link] = {}
+        self._known_devices: dict[int, rt.Link] = {}
 
     def filenos(self) -> tuple[int, int]:
         """Return the descriptors that become readable when there are events."""
@@ -89,11 +91,15 @@ class KernelEvents:
         return messages
 
     def _devices(self, known: Mapping[str, rt.Link]) -> dict[int, rt.Link]:
-        return {
-            link.index: link
-            for name, link in known.items()
-            if not self._names.is_veth(name) and self._names.owns(name, link.alias)
-        }
+        """Return our links except veths, by index. Callers replace `known`, not edit it."""
+        if known is not self._known:
+            self._known_devices = {
+                link.index: link
+                for name, link in known.items()
+                if not self._names.is_veth(name) and self._names.owns(name, link.alias)
+            }
+            self._known = known
+        return self._known_devices
 
     def routes_changed(self) -> bool:
         """Whether others' routes, addresses or links changed; set by `drain_links`."""

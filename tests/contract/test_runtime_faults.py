@@ -1,9 +1,11 @@
 """The runtime with a runc, crun or conmon that hangs or dies, and with errors of the host."""
 
+import asyncio
 import errno
 import itertools
 import os
 import signal
+import threading
 
 import pytest
 
@@ -13,7 +15,7 @@ from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.runtime import OciRuntime
 from agent.runtime.runtime import ExecSpec, ProbeNotRun
-from shoal.common.aio.concurrent import run_all
+from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import SystemClock
 from shoal.common.linux.process_files import process_file
 from shoal.model.errors import Unavailable
@@ -150,3 +152,48 @@ async def test_probe_fails_through_the_containers_own_fault(runtime, running, ro
     (pids / "pids.max").write_text("1")
     forking = process | {"args": ["sh", "-c", "sleep 0 & wait"]}
     assert (await runtime.probe(bundle.id, forking, 5))[0] > 0
+
+
+async def test_probe_needs_no_thread_and_leaves_no_descriptor(runtime, running, monkeypatch):
+    bundle, process = running
+    descriptors = set(os.listdir("/proc/self/fd"))
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", None)
+        patch.setattr(asyncio, "to_thread", None)
+        assert await runtime.probe(bundle.id, process, 5) == (0, b"\n")
+    hanging = process | {"args": ["sh", "-c", "sleep 60; true"]}
+    assert await runtime.probe(bundle.id, hanging, 0.1) == (-1, b"")
+    assert set(os.listdir("/proc/self/fd")) <= descriptors
+    await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) == 1)
+
+
+async def test_slow_runtime_does_not_use_up_a_probes_timeout(runtime, running, before_calls):
+    bundle, process = running
+    before_calls("nice -n 19 timeout 2.5 sh -c 'while :; do :; done'")
+    slow = process | {"args": ["sleep", "0.3"]}
+    assert await runtime.probe(bundle.id, slow, 2) == (0, b"")
+
+
+async def test_probe_is_not_blocked_by_its_own_output(runtime, running):
+    bundle, process = running
+    code, output = await runtime.probe(bundle.id, process | {"args": ["seq", "200000"]}, 20)
+    assert (code, output[:4], len(output)) == (0, b"1\n2\n", 4096)
+    code, output = await runtime.probe(bundle.id, process | {"args": ["yes"]}, 0.3)
+    assert (code, len(output)) == (-1, 4096)
+
+
+async def test_probe_ends_although_its_background_process_has_the_output(
+    runtime, running, program
+):
+    bundle, process = running
+    leaving = process | {"args": ["sh", "-c", "sleep 30 & echo fine"]}
+    code = 0 if program == "crun" else -1  # runc itself waits for the end of the output
+    assert await runtime.probe(bundle.id, leaving, 2) == (code, b"fine\n")
+
+
+async def test_cancelled_probe_leaves_no_process_or_file(runtime, running):
+    bundle, process = running
+    async with alongside(runtime.probe(bundle.id, process | {"args": ["sleep", "60"]}, 60)):
+        await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) > 1)
+    await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) == 1)
+    assert not list((runtime._settings.root / "probes").iterdir())

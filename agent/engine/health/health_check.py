@@ -8,6 +8,7 @@ probe makes it healthy. A failing one has no effect: regular probes keep their s
 rules.
 """
 
+import zlib
 from datetime import datetime, timedelta
 from typing import Literal
 
@@ -24,6 +25,7 @@ _INTERVAL, _TIMEOUT, _RETRIES, _START_INTERVAL = 30 * _SECOND, 30 * _SECOND, 3, 
 _SHELL = ("/bin/sh", "-c")
 _SHORTEST_PAUSE, _LONGEST_PAUSE = 0.2, 5.0
 _PAUSE_PER_AGE, _PAUSE_PER_PROBE_TIME = 0.1, 3
+_SPREAD = 0.8  # the rest of a pause is left for the start of the agent
 
 
 class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,6 +85,16 @@ def seconds_until_early(config: HealthConfig, age: float, probe_seconds: float) 
     return max(pause, probe_seconds * _PAUSE_PER_PROBE_TIME)
 
 
+def first_pause_after_adoption(pause: float, age: float, container: str) -> float:
+    """Shorten a pause by a share that depends on the ID, so that adopted containers take turns.
+
+    A container that is younger than the pause keeps it: it may not be ready any sooner.
+    """
+    if age < pause:
+        return pause
+    return pause * (1 - _SPREAD * zlib.crc32(container.encode()) / 2**32)
+
+
 def add_early_success(health: Health, result: ProbeResult) -> Health:
     """Return the health after a passed early probe; the start period continues."""
     return Health(status="healthy", log=(*health.log, result)[-LOG_LENGTH:], is_early=True)
@@ -101,6 +113,16 @@ def add_result(
     bad = streak >= (config.retries or _RETRIES)
     status: Status = "unhealthy" if bad else health.status
     return replace(health, status=status, failing_streak=streak, log=log)
+
+
+def stays_healthy(before: Health | None, after: Health) -> bool:
+    """Whether a regular probe has passed again, so that only the log has changed."""
+    return all(
+        health is not None
+        and health.status == "healthy"
+        and not (health.failing_streak or health.is_early)
+        for health in (before, after)
+    )
 
 
 def _is_starting(health: Health) -> bool:

@@ -16,6 +16,7 @@ from agent.engine.health.health_check import (
     ProbeResult,
     add_early_success,
     add_result,
+    first_pause_after_adoption,
     seconds_until_early,
     seconds_until_next,
     timeout_seconds,
@@ -90,7 +91,10 @@ class Prober:
         container: str,
         early: EarlyProbes | None = None,
         outage: ProbeOutage | None = None,
+        *,
+        is_adopted: bool = False,
     ) -> None:
+        self._is_newly_adopted = is_adopted
         self._outage = outage or ProbeOutage()
         self._runtime = runtime
         self._clock = clock
@@ -108,7 +112,8 @@ class Prober:
     ) -> None:
         """Probe until cancelled; call `report` with the health after each probe."""
         while True:
-            due = monotonic() + seconds_until_next(config, health, started, self._clock.now())
+            pause = seconds_until_next(config, health, started, self._clock.now())
+            due = monotonic() + self._spread(pause, started)
             if health.status == "healthy":
                 self._early = None
             elif success := await self._probe_early(config, process, started, due):
@@ -119,13 +124,19 @@ class Prober:
             health = add_result(config, health, started, result)
             report(health)
 
+    def _spread(self, pause: float, started: datetime) -> float:
+        if not self._is_newly_adopted:
+            return pause
+        age = (self._clock.now() - started).total_seconds()
+        return first_pause_after_adoption(pause, age, self._container)
+
     async def _probe_early(
         self, config: HealthConfig, process: Process, started: datetime, due: float
     ) -> ProbeResult | None:
         """Run early probes until one passes; None once the regular probe is due."""
         while self._early is not None:
             age = (self._clock.now() - started).total_seconds()
-            pause = seconds_until_early(config, age, self._probe_seconds)
+            pause = self._spread(seconds_until_early(config, age, self._probe_seconds), started)
             if monotonic() + pause >= due:
                 break
             await asyncio.sleep(pause)
@@ -177,6 +188,6 @@ class Prober:
             raise
         except ClusterError as error:
             code, text = -1, str(error)
-        end = self._clock.now()
+        end, self._is_newly_adopted = self._clock.now(), False
         self._probe_seconds = (end - start).total_seconds()
         return ProbeResult(start=start, end=end, exit_code=code, output=text)

@@ -53,8 +53,12 @@ class Hierarchies(msgspec.Struct, frozen=True, kw_only=True):
 
     def directory(self, controller: str, path: str) -> Path:
         """Return the directory with a controller's files for a cgroup."""
+        return Path(self.prefix(controller, path))
+
+    def prefix(self, controller: str, path: str) -> str:
+        """Return `directory` with a final slash. Joining a `Path` costs more than the read."""
         mount = self.mounts.get(controller) or self.mounts.get("unified") or ROOT
-        return mount / path.lstrip("/")
+        return f"{mount}/{path.lstrip('/')}/"
 
     @property
     def v2(self) -> bool:
@@ -211,7 +215,7 @@ def resume(cgroups: Hierarchies, path: str) -> None:
 def oom_kills(cgroups: Hierarchies, path: str) -> int:
     """Return how many processes of the cgroup the OOM killer has killed; 0 if unknown."""
     name = "memory.events" if cgroups.v2 else "memory.oom_control"
-    return read_counters(cgroups.directory("memory", path) / name).get("oom_kill", 0)
+    return read_counters(cgroups.prefix("memory", path) + name).get("oom_kill", 0)
 
 
 def read_stats(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
@@ -220,36 +224,36 @@ def read_stats(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
 
 
 def _stats_v1(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
-    cpu = read_counters(cgroups.directory("cpu", path) / "cpu.stat")
-    accounting = cgroups.directory("cpuacct", path)
-    times = read_counters(accounting / "cpuacct.stat")
-    memory = cgroups.directory("memory", path)
-    pids = cgroups.directory("pids", path)
-    blocks = cgroups.directory("blkio", path)
+    cpu = read_counters(cgroups.prefix("cpu", path) + "cpu.stat")
+    accounting = cgroups.prefix("cpuacct", path)
+    times = read_counters(accounting + "cpuacct.stat")
+    memory = cgroups.prefix("memory", path)
+    pids = cgroups.prefix("pids", path)
+    blocks = cgroups.prefix("blkio", path)
     return Stats(
         read_at=clock.now(),
-        cpu_total=_number(accounting / "cpuacct.usage"),
-        cpu_each=tuple(map(int, read_control(accounting / "cpuacct.usage_percpu").split())),
+        cpu_total=_number(accounting + "cpuacct.usage"),
+        cpu_each=tuple(map(int, read_control(accounting + "cpuacct.usage_percpu").split())),
         cpu_user=times.get("user", 0) * _TICK,
         cpu_system=times.get("system", 0) * _TICK,
         cpu_periods=cpu.get("nr_periods", 0),
         cpu_throttled_periods=cpu.get("nr_throttled", 0),
         cpu_throttled_time=cpu.get("throttled_time", 0),
-        memory_usage=_number(memory / "memory.usage_in_bytes"),
-        memory_max_usage=_number(memory / "memory.max_usage_in_bytes"),
-        memory_limit=_number(memory / "memory.limit_in_bytes"),
-        memory_failures=_number(memory / "memory.failcnt"),
+        memory_usage=_number(memory + "memory.usage_in_bytes"),
+        memory_max_usage=_number(memory + "memory.max_usage_in_bytes"),
+        memory_limit=_number(memory + "memory.limit_in_bytes"),
+        memory_failures=_number(memory + "memory.failcnt"),
         oom_kills=oom_kills(cgroups, path),
-        memory_stat=read_counters(memory / "memory.stat"),
-        pids=_number(pids / "pids.current"),
-        pids_limit=_number(pids / "pids.max"),
+        memory_stat=read_counters(memory + "memory.stat"),
+        pids=_number(pids + "pids.current"),
+        pids_limit=_number(pids + "pids.max"),
         blocks=_blocks_v1(blocks),
     )
 
 
 def _stats_v2(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
-    directory = cgroups.directory("unified", path)
-    cpu = read_counters(directory / "cpu.stat")
+    directory = cgroups.prefix("unified", path)
+    cpu = read_counters(directory + "cpu.stat")
     return Stats(
         read_at=clock.now(),
         cpu_total=cpu.get("usage_usec", 0) * 1000,
@@ -258,21 +262,21 @@ def _stats_v2(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
         cpu_periods=cpu.get("nr_periods", 0),
         cpu_throttled_periods=cpu.get("nr_throttled", 0),
         cpu_throttled_time=cpu.get("throttled_usec", 0) * 1000,
-        memory_usage=_number(directory / "memory.current"),
-        memory_max_usage=_number(directory / "memory.peak"),
-        memory_limit=_number(directory / "memory.max"),
-        memory_failures=read_counters(directory / "memory.events").get("max", 0),
+        memory_usage=_number(directory + "memory.current"),
+        memory_max_usage=_number(directory + "memory.peak"),
+        memory_limit=_number(directory + "memory.max"),
+        memory_failures=read_counters(directory + "memory.events").get("max", 0),
         oom_kills=oom_kills(cgroups, path),
-        memory_stat=read_counters(directory / "memory.stat"),
-        pids=_number(directory / "pids.current"),
-        pids_limit=_number(directory / "pids.max"),
-        blocks=tuple(_blocks_v2(read_control(directory / "io.stat"))),
+        memory_stat=read_counters(directory + "memory.stat"),
+        pids=_number(directory + "pids.current"),
+        pids_limit=_number(directory + "pids.max"),
+        blocks=tuple(_blocks_v2(read_control(directory + "io.stat"))),
     )
 
 
-def _blocks_v1(directory: Path) -> tuple[BlockIOUsage, ...]:
-    served = _by_device(read_control(directory / "blkio.throttle.io_service_bytes_recursive"))
-    operations = _by_device(read_control(directory / "blkio.throttle.io_serviced_recursive"))
+def _blocks_v1(directory: str) -> tuple[BlockIOUsage, ...]:
+    served = _by_device(read_control(directory + "blkio.throttle.io_service_bytes_recursive"))
+    operations = _by_device(read_control(directory + "blkio.throttle.io_serviced_recursive"))
     return tuple(
         BlockIOUsage(
             major=major, minor=minor, op=op, bytes=count, operations=operations.get(key, 0)
@@ -307,7 +311,7 @@ def _blocks_v2(text: str) -> Iterable[BlockIOUsage]:
             )
 
 
-def _number(file: Path) -> int:
+def _number(file: str) -> int:
     text = read_control(file).strip()
     number = int(text) if text.isdigit() else 0
     return number if number < _UNLIMITED else 0

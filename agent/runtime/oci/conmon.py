@@ -290,10 +290,15 @@ def read_exit(directory: Path, container: str, *, oom_killed: bool) -> Exit | No
     file = directory / EXITS / container
     try:
         code = int(file.read_text())
-        ended = datetime.fromtimestamp(file.stat().st_mtime, UTC) + _TICK
+        ended = written_at(file)
     except (FileNotFoundError, ValueError):
         return None
     return Exit(code=code, finished_at=ended, oom_killed=oom_killed)
+
+
+def written_at(file: Path) -> datetime:
+    """Return the latest time at which a file may have been written."""
+    return datetime.fromtimestamp(file.stat().st_mtime, UTC) + _TICK
 
 
 def control(directory: Path, command: str) -> None:

@@ -10,7 +10,6 @@ import os
 import re
 import select
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, ClassVar
 
 import structlog
@@ -76,10 +75,6 @@ class Crun(OciProgram):
             return config
         annotation = {_BPF_ANNOTATION: base64.b64encode(program).decode()}
         return {**config, "annotations": annotation | config.get("annotations", {})}
-
-    @override
-    def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
-        return process
 
     @override
     def reason(self, output: str, action: str, process: Mapping[str, Any]) -> str:

@@ -1,7 +1,7 @@
 """The base class for the OCI runtime programs runc and crun.
 
 Both take the same commands. The subclasses differ in how they start a created container, how
-they adapt an exec, and how they word errors. Called by `runtime` and `execution`.
+they adapt an exec, and how they word errors. Called by `runtime`, `execution` and `probes`.
 """
 
 import asyncio
@@ -72,9 +72,13 @@ class OciProgram(ABC):
         """Adapt a container's OCI configuration to this program. Blocking."""
         return config
 
-    @abstractmethod
+    def adapts_exec(self, process: Mapping[str, Any]) -> bool:
+        """Whether an exec's process needs `exec_process`."""
+        return False
+
     def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
         """Adapt an exec's process to this program; `root` is the container's root. Blocking."""
+        return process
 
     @abstractmethod
     def reason(self, output: str, action: str, process: Mapping[str, Any]) -> str:

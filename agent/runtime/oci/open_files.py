@@ -18,20 +18,25 @@ _SHELLS = ("/bin/sh", "sh")  # some images have it elsewhere in PATH
 _SET_SOFT_LIMIT = 'ulimit -Sn "$0" && exec "$@"'
 
 
+def lower_soft_limit(process: Mapping[str, Any]) -> int | None:
+    """Return the soft open files limit of a process, if it differs from the hard one."""
+    limits = [limit for limit in process.get("rlimits", ()) if limit["type"] == "RLIMIT_NOFILE"]
+    return limits[-1]["soft"] if limits and limits[-1]["soft"] != limits[-1]["hard"] else None
+
+
 def with_soft_limit(process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
     """Wrap an exec's command in a shell that sets the soft open files limit.
 
     `root` is the container's root. The process is unchanged if the image has no shell (the hard
     limit then applies) or lacks the command (runc reports that).
     """
-    limits = [limit for limit in process.get("rlimits", ()) if limit["type"] == "RLIMIT_NOFILE"]
-    if not limits or limits[-1]["soft"] == limits[-1]["hard"]:
+    if (soft := lower_soft_limit(process)) is None:
         return process
     command = process["args"]
     shell = next((name for name in _SHELLS if _is_found(process, name, root)), None)
     if shell is None or not _is_found(process, command[0], root):
         return process
-    lowered = [shell, "-c", _SET_SOFT_LIMIT, str(limits[-1]["soft"]), *command]
+    lowered = [shell, "-c", _SET_SOFT_LIMIT, str(soft), *command]
     return {**process, "args": lowered}
 
 

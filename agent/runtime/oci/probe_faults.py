@@ -50,5 +50,5 @@ class OwnLimits:
         return bool(stats.cpu_throttled_periods or stats.memory_failures)
 
     def _refused_forks(self) -> int:
-        events = self._hierarchies.directory("pids", self._cgroup) / "pids.events"
+        events = self._hierarchies.prefix("pids", self._cgroup) + "pids.events"
         return read_counters(events).get("max", 0)

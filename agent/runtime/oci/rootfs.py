@@ -11,6 +11,7 @@ import errno
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from pathlib import Path
 
 from agent.disk import overlay_attributes, overlay_layers
@@ -30,6 +31,7 @@ _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
 _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_NO_MAGICLINKS = 0x02
+_FILE_TIME_STEP_SECONDS = 2.0  # two writes within one step may leave the same time
 _READ_LIMIT = 8 << 20
 _PER_CONTAINER = {"pts", "shm", "fd", "mqueue"}  # in /dev; each container has its own
 
@@ -109,6 +111,33 @@ def resolve_user(rootfs: Path, wanted: str, extra: Iterable[str] = ()) -> User:
     """Look up `User` (`name`, `uid`, `name:group`, ...) and `GroupAdd` in the image."""
     passwd = _read_inside(rootfs, "etc/passwd")
     return find_user(wanted, passwd, _read_inside(rootfs, "etc/group"), tuple(extra))
+
+
+def accounts_version(rootfs: str, now: datetime) -> list[tuple[int, ...]] | None:
+    """Return a value that changes with the files that `resolve_user` reads; None if unknown.
+
+    It opens no file and follows no link, so the container cannot make it block.
+    """
+    try:
+        etc = os.open(f"{rootfs}/etc", os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+    except OSError:
+        return None
+    settled, found = now.timestamp() - _FILE_TIME_STEP_SECONDS, list[tuple[int, ...]]()
+    try:
+        for name in ("passwd", "group"):
+            try:
+                file = os.lstat(name, dir_fd=etc)
+            except FileNotFoundError:
+                found.append(())
+                continue
+            if not stat.S_ISREG(file.st_mode) or file.st_ctime > settled:
+                return None
+            found.append((file.st_ino, file.st_size, file.st_ctime_ns))
+    except OSError:
+        return None
+    finally:
+        os.close(etc)
+    return found
 
 
 def create_workdir(rootfs: Path, path: str, owner: tuple[int, int] | None = None) -> None:

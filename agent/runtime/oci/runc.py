@@ -57,6 +57,10 @@ class Runc(OciProgram):
             os.close(fd)
 
     @override
+    def adapts_exec(self, process: Mapping[str, Any]) -> bool:
+        return open_files.lower_soft_limit(process) is not None
+
+    @override
     def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
         return open_files.with_soft_limit(process, root)
 

@@ -24,7 +24,7 @@ from typing_extensions import override
 
 from agent.loops import HOST_ERRORS
 from agent.runtime.host_errors import despite_host_errors
-from agent.runtime.oci import cgroups, conmon, execution
+from agent.runtime.oci import cgroups, conmon, execution, probes
 from agent.runtime.oci.attach import StdioAttachment
 from agent.runtime.oci.deadlines import CallTimedOut, call_deadline
 from agent.runtime.oci.oci_program import OciProgram, wait_for_exec
@@ -33,7 +33,7 @@ from agent.runtime.oci.probe_faults import OwnLimits
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.spawner import Spawner
 from agent.runtime.oci.tracked_container import TrackedContainer
-from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, ProbeNotRun, Stats
+from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats
 from agent.runtime.start_slots import StartSlots
 from agent.task_delays import mount_deadline
 from shoal.common.aio.background import TaskOwner
@@ -42,7 +42,6 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.host import oci_runtimes
 from shoal.common.linux.synced_files import replace_file
-from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, NotFound, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -91,6 +90,7 @@ class OciRuntime(TaskOwner):
         self._settings = settings
         self._clock = clock
         self._programs = Programs(settings.root, settings.program, settings.copies)
+        self._probe_files = settings.root / "probes"
         self._conmon = shutil.which(settings.conmon) or settings.conmon
         self._hierarchies = cgroups.detect()
         self._spawner = Spawner(self._hierarchies, f"{settings.cgroup_parent}/conmon")
@@ -299,19 +299,17 @@ class OciRuntime(TaskOwner):
         self, container: str, process: Mapping[str, Any], timeout: float
     ) -> tuple[int, bytes]:
         tracked = self._running(container)
-        if not tracked.program.path:
-            raise ProbeNotRun(f"{tracked.program.name} is not installed any more")
         process = await self._exec_process(tracked, process)
-        directory = self._settings.root / "probes" / new_hex_id()[:16]
         limits = OwnLimits(self._hierarchies, tracked.cgroup, self._clock)
-        probed = execution.Probed(
+        probed = probes.Probed(
             container,
             tracked.program,
             limits,
             bool(tracked.remote_mounts),
             tracked.killed_probes,
+            self._clock,
         )
-        return await execution.probe(probed, process, timeout, directory)
+        return await probes.probe(probed, process, timeout, self._probe_files)
 
     @asynccontextmanager
     async def piped(
@@ -320,8 +318,9 @@ class OciRuntime(TaskOwner):
         tracked = self._running(container)
         tracked.program.check_installed(container)
         process = await self._exec_process(tracked, process)
-        directory = self._settings.root / "probes" / new_hex_id()[:16]
-        async with execution.piped(tracked.program, container, process, directory) as child:
+        async with probes.piped(
+            tracked.program, container, process, self._probe_files
+        ) as child:
             yield child
 
     async def stats(self, container: str) -> Stats:
@@ -401,6 +400,8 @@ class OciRuntime(TaskOwner):
     async def _exec_process(
         self, tracked: TrackedContainer, process: Mapping[str, Any]
     ) -> Mapping[str, Any]:
+        if not tracked.program.adapts_exec(process):
+            return process
         root = Path(f"/proc/{tracked.init.identity.pid if tracked.init else 0}/root")
         if tracked.remote_mounts:  # the command lookup must not touch them
             root = tracked.root

@@ -5,7 +5,7 @@ half of runc's time and with half of the CPU use. The agent checks at startup, `
 every run.
 """
 
-import shutil
+import os
 from collections.abc import Mapping
 
 from shoal.common.host.etcd_known_bugs import Version, find_version
@@ -21,7 +21,11 @@ SPARE_DIRECTORY = "/usr/lib/shoal/spare"
 
 def find_runtime(name: str) -> str:
     """Return the path of an installed runtime, else of its spare copy; empty without both."""
-    return shutil.which(name) or shutil.which(name, path=SPARE_DIRECTORY) or ""
+    for directory in (*os.environ.get("PATH", os.defpath).split(":"), SPARE_DIRECTORY):
+        # Each health probe calls this, and `shutil.which` raises an exception for each miss.
+        if os.access(file := f"{directory}/{name}", os.X_OK) and os.path.isfile(file):
+            return file
+    return ""
 
 
 def installed_versions() -> dict[str, str]:
