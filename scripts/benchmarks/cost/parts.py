@@ -8,11 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
-from scripts.benchmarks.cost import logs, ssh
+from scripts.benchmarks.cost import logs, probes, ssh
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
     "logs": logs.measure,
     "ssh": ssh.measure,
+    "probes": probes.measure,
 }
 
 
