@@ -12,7 +12,9 @@ from msgspec.structs import replace
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
+from manager.backup.storage.remembered import Remembered
 from manager.backup.storage.repository_files import (
+    APPS,
     CONFIG,
     DATA,
     INDEX,
@@ -48,6 +50,10 @@ from shoal.model.volumes.snapshot_content import DOUBT
 VERIFICATION_PARTS = 7
 _NOTED_DOUBT = {DOUBT: "the data was reported as possibly inconsistent or incomplete"}
 
+_node_keys = Remembered[str](4096)
+_snapshots_of_apps = Remembered[list[Snapshot]](1)
+"""Each round of backups reads that list. A volume's list changes with every backup."""
+
 
 class WrongPassphrase(FailedPrecondition):
     """No key of a repository matches the passphrase."""
@@ -76,7 +82,6 @@ class Repository:
         self.location = location
         self._passphrase = passphrase
         self._state = state
-        self._node_key = ""
 
     async def exists(self) -> bool:
         """Whether it was created. Raises if it has lost its config or its keys."""
@@ -103,13 +108,24 @@ class Repository:
         It is derived from the repository's master key, so it is stored nowhere, says nothing
         about the passphrase, and survives a change of it.
         """
-        if not self._node_key:
-            async with self._restic() as restic:
-                printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
-            master = msgspec.json.decode(printed[printed.find(b"{") :], type=_MasterKey)
-            digest = hmac.new(master.encrypt.encode(), NODE_USER.encode(), hashlib.sha256)
-            self._node_key = digest.hexdigest()
-        return self._node_key
+        digest = await self._digest()
+        if (key := _node_keys.get(digest)) is None:
+            key = await self._derive_node_key()
+            if await self._digest() == digest:  # else restic may have read other files
+                _node_keys.add(digest, key)
+        return key
+
+    async def _derive_node_key(self) -> str:
+        async with self._restic() as restic:
+            printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
+        master = msgspec.json.decode(printed[printed.find(b"{") :], type=_MasterKey)
+        return hmac.new(master.encrypt.encode(), NODE_USER.encode(), hashlib.sha256).hexdigest()
+
+    async def _digest(self, *more: object) -> bytes:
+        """Return the digest of all that restic needs to open the repository, and of `more`."""
+        files = await self._files.keys_and_config()
+        content = msgspec.json.encode((files, more), order="deterministic")
+        return hmac.digest(self._passphrase.encode(), content, "sha256")
 
     async def opens(self) -> bool:
         """Whether the passphrase opens it."""
@@ -169,8 +185,8 @@ class Repository:
 
     async def snapshots(self) -> list[Snapshot]:
         """Return all snapshots, the oldest first. A recorded doubt appears as a tag."""
-        async with self._restic() as restic:
-            found = await restic.snapshots()
+        is_of_apps = self._files.folder.startswith(APPS)
+        found = await (self._list_if_changed() if is_of_apps else self._list())
         sizes = await self._files.snapshot_sizes()
         doubted = await self._files.doubted_snapshots()
         found = [
@@ -178,6 +194,20 @@ class Repository:
             for s in found
         ]
         return [replace(s, size=sizes.get(s.id[:SHORT_ID])) for s in found]
+
+    async def _list(self) -> list[Snapshot]:
+        async with self._restic() as restic:
+            return await restic.snapshots()
+
+    async def _list_if_changed(self) -> list[Snapshot]:
+        """A snapshot's file is named after its content, which restic's own cache relies on."""
+        files = await self._files.sizes(SNAPSHOTS)
+        digest = await self._digest(files)
+        if (found := _snapshots_of_apps.get(digest)) is None:
+            found = await self._list()
+            if {snapshot.id for snapshot in found} == files.keys():  # restic has read them all
+                _snapshots_of_apps.add(digest, found)
+        return found
 
     async def add_file(
         self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]

@@ -110,19 +110,32 @@ class RepositoryFiles:
 
     async def node_keys(self) -> list[str]:
         """Return the names of the keys for nodes."""
-        return [name for name in await self.sizes(KEYS) if await self._is_of_nodes(name)]
+        return [name for name, key in (await self._keys()).items() if _is_of_nodes(key)]
 
-    async def _is_of_nodes(self, key: str) -> bool:
-        async with aclosing(self.read(KEYS, key, 0, _KEY_BYTES)) as chunks:
-            content = b"".join([chunk async for chunk in chunks])
-        try:
-            return msgspec.json.decode(content, type=_Key).username == NODE_USER
-        except msgspec.MsgspecError:  # restic reports a damaged key
-            return False
+    async def keys_and_config(self) -> dict[str, bytes]:
+        """Return the files that decide whether a passphrase opens the repository, by name."""
+        found = {
+            name: key for name, key in (await self._keys()).items() if not _is_of_nodes(key)
+        }
+        return found | {CONFIG: await self._read_small(CONFIG, "")}
+
+    async def _keys(self) -> dict[str, bytes]:
+        return {name: await self._read_small(KEYS, name) for name in await self.sizes(KEYS)}
+
+    async def _read_small(self, kind: str, name: str) -> bytes:
+        async with aclosing(self.read(kind, name, 0, _KEY_BYTES)) as chunks:
+            return b"".join([chunk async for chunk in chunks])
 
     def _path(self, kind: str, name: str) -> str:
         parts = (self.folder, kind, name[:2] if kind == DATA else "", name)
         return "/".join(filter(None, parts))
+
+
+def _is_of_nodes(key: bytes) -> bool:
+    try:
+        return msgspec.json.decode(key, type=_Key).username == NODE_USER
+    except msgspec.MsgspecError:  # restic reports a damaged key
+        return False
 
 
 async def _nothing() -> AsyncIterator[bytes]:

@@ -28,7 +28,7 @@ from manager.backup.storage.repository import (
 from manager.backup.storage.repository_files import RepositoryFiles
 from manager.backup.storage.repository_server import Permission, RepositoryServer
 from shoal.common.backup.directory import Directory
-from shoal.common.backup.restic import ResticError, tag_arguments
+from shoal.common.backup.restic import Restic, ResticError, tag_arguments
 from shoal.common.clock import SystemClock
 from shoal.model.backup import Destination
 from shoal.model.errors import (
@@ -267,6 +267,75 @@ async def test_lost_data_fails_a_restore_without_long_retries(
         with pytest.raises(ResticError, match="restic dump failed"):
             async with asyncio.timeout(120):
                 await restic.run("dump", "latest", "/stdin")
+
+
+@pytest.fixture
+def commands(monkeypatch) -> list[str]:
+    """The restic commands that have run."""
+    found, output = [], Restic.output
+
+    def counted(self, *arguments, **options):
+        found.append(arguments[0])
+        return output(self, *arguments, **options)
+
+    monkeypatch.setattr(Restic, "output", counted)
+    return found
+
+
+async def test_repeated_backup_runs_restic_only_on_the_node(folder, tmp_path, commands):
+    async with opened(tmp_path) as repositories:
+        await back_up(tmp_path, await repositories.open("data"), once(b"x"))
+    assert commands == ["backup"]
+    assert len(files_in(folder / "snapshots")) == 2
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("change", ["passphrase", "deleted key", "damaged key", "config"])
+async def test_remembered_key_does_not_hide_that_the_passphrase_fails(folder, tmp_path, change):
+    keys = files_in(folder / "keys")
+    (key,) = (path for path in keys if json.loads(keys[path])["username"] == "root")
+    if change == "deleted key":
+        key.unlink()
+    elif change == "damaged key":
+        salt = json.loads(keys[key])["salt"].encode()
+        key.write_bytes(keys[key].replace(salt, salt.swapcase()))
+    elif change == "config":
+        (folder / "config").write_bytes((folder / "config").read_bytes()[::-1])
+    passphrase = "other" if change == "passphrase" else PASSPHRASE
+    async with opened(tmp_path, passphrase=passphrase) as repositories:
+        with pytest.raises(FailedPrecondition):
+            await (await repositories.open("data")).node_key()
+
+
+@pytest.mark.release
+async def test_repository_that_was_created_again_gets_its_own_key(folder, tmp_path):
+    shutil.rmtree(folder)
+    async with opened(tmp_path) as repositories:
+        await back_up(tmp_path, await repositories.open_or_create("data"), once(b"x"))
+    assert (
+        await asyncio.to_thread(plain_restic, str(folder), "dump", "latest", "/stdin") == b"x"
+    )
+
+
+@pytest.mark.release
+async def test_apps_are_listed_again_only_if_their_files_have_changed(
+    folder, tmp_path, commands
+):
+    apps = shutil.copytree(folder, tmp_path / "store/apps/cluster")
+
+    async def listed(passphrase: str = PASSPHRASE) -> int:
+        async with opened(tmp_path, passphrase=passphrase) as repositories:
+            return len(await repositories.images("cluster").repository.snapshots())
+
+    assert (await listed(), await listed(), commands) == (1, 1, ["snapshots"])
+    with pytest.raises(WrongPassphrase):
+        await listed("other")
+    (first,) = files_in(apps / "snapshots")
+    await asyncio.to_thread(plain_restic, str(apps), "tag", "--add=changed", first.name)
+    commands.clear()
+    assert (await listed(), await listed(), commands) == (1, 1, ["snapshots"])
+    shutil.rmtree(apps / "snapshots")
+    assert await listed() == 0
 
 
 async def test_repository_without_config_is_not_initialized_again(folder: Path, tmp_path: Path):
