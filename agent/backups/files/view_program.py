@@ -7,7 +7,6 @@ and each copy that `sqlite_program` has left in COPIES (or `-`) covers its datab
 Runs in isolated Python, so it imports only the standard library and `libc`.
 """
 
-import json
 import os
 import sys
 from contextlib import suppress
@@ -22,12 +21,14 @@ def main(mode: str, directory: str, copies: str, *command: str) -> None:
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     libc.mount(directory, directory, libc.MS_BIND)
     libc.mount(None, directory, _FLAGS | (libc.MS_RDONLY if mode == "ro" else 0))
-    if copies != "-":
+    if copies != "-" and any(name.isdigit() for name in os.listdir(copies)):
         _cover_databases(directory, copies)
     os.execv(command[0], command)  # noqa: S606 - the agent's own command
 
 
 def _cover_databases(directory: str, copies: str) -> None:
+    import json  # a third of this program's time, and most volumes have no database
+
     with open(os.path.join(copies, "copies.json"), encoding="ascii") as file:
         paths: dict[str, str] = json.load(file)
     for name, path in paths.items():

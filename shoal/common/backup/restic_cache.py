@@ -30,18 +30,23 @@ def prepare_cache(state: Path) -> dict[str, str]:
 
 def trim_cache(state: Path, limit: int = MAX_CACHE_BYTES) -> None:
     """Delete the least recently used files until the cache has at most `limit` bytes."""
-    files = sorted(_cached_files(state / _DIRECTORY))
+    files = sorted(_cached_files(str(state / _DIRECTORY)))
     excess = sum(size for _, size, _ in files) - limit
     for _, size, path in files:
         if excess <= 0:
             return
-        path.unlink(missing_ok=True)
+        Path(path).unlink(missing_ok=True)
         excess -= size
 
 
-def _cached_files(cache: Path) -> Iterator[tuple[float, int, Path]]:
-    for folder, _, names in os.walk(cache):
-        for path in (Path(folder, name) for name in names if len(name) == _NAME_LENGTH):
-            with suppress(FileNotFoundError):  # another restic is running
-                status = path.stat()
-                yield max(status.st_atime, status.st_mtime), status.st_blocks * 512, path
+def _cached_files(folder: str) -> Iterator[tuple[float, int, str]]:
+    """Yield the last use, size and path of each file. `Path` is too slow for so many."""
+    with suppress(OSError), os.scandir(folder) as entries:  # another restic is running
+        for entry in entries:
+            if entry.is_dir(follow_symlinks=False):
+                yield from _cached_files(entry.path)
+            elif len(entry.name) == _NAME_LENGTH:
+                with suppress(FileNotFoundError):
+                    status = entry.stat()
+                    used_at = max(status.st_atime, status.st_mtime)
+                    yield used_at, status.st_blocks * 512, entry.path

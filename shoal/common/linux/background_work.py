@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.common.linux.cgroup_files import read_counters
-from shoal.common.linux.mountinfo import mounts
+from shoal.common.linux.mountinfo import cgroup_mounts
 
 KILLED_FIRST = 1000
 """The OOM score of this work. It would inherit the daemons' -500."""
@@ -105,7 +105,7 @@ async def ranked_program(rank: Rank) -> AsyncIterator[RankedProgram]:
 
 def _roots() -> dict[Path, bool]:
     """Return the hierarchies that have the controllers, and whether each is of cgroup v2."""
-    table = mounts()
+    table = cgroup_mounts()
     v1 = {
         mount.device: mount.mount_point
         for mount in reversed(table)

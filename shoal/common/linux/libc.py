@@ -1,12 +1,17 @@
 """System calls that Python's `os` lacks. Blocking; they raise OSError.
 
-Imports only the standard library, because isolated programs use it.
+Imports only the standard library, because isolated programs use it. `typing` and `signal` would
+double the time in which those start.
 """
+
+from __future__ import annotations
 
 import ctypes
 import os
-import signal
-from typing import Final
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Final
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
@@ -30,6 +35,7 @@ MS_SLAVE: Final = 0x80000
 MS_SHARED: Final = 0x100000
 _MNT_DETACH: Final = 2
 _PR_SET_PDEATHSIG: Final = 1
+_SIGKILL: Final = 9
 _PR_CAPBSET_DROP: Final = 24
 _CAPABILITY_VERSION_3: Final = 0x20080522
 _PR_SET_IO_FLUSHER: Final = 57
@@ -89,7 +95,7 @@ def setns(descriptor: int, kind: int) -> None:
 
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent exits."""
-    check(LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
+    check(LIBC.prctl(_PR_SET_PDEATHSIG, _SIGKILL, 0, 0, 0), "prctl")
 
 
 def drop_capability(number: int) -> None:

@@ -68,6 +68,12 @@ def mount_points_below(directory: Path) -> list[Path]:
     return [mount.mount_point for mount in likely if directory in mount.mount_point.parents]
 
 
+def cgroup_mounts() -> list[Mount]:
+    """Return the mounts of cgroups, without parsing those of every container."""
+    lines = os.fsdecode(_MOUNTINFO.read_bytes()).split("\n")
+    return mounts("\n".join(line for line in lines if " - cgroup" in line))
+
+
 def is_mounted(directory: Path) -> bool:
     """Whether exactly this directory is a mount point; a bind mount counts too."""
     return any(mount.mount_point == directory for mount in mounts())
