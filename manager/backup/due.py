@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
+from functools import lru_cache
 
 from msgspec import Struct
 
@@ -33,6 +34,7 @@ DEFINITION = IMAGES = Job(retry=5 * _MINUTE)
 TEST = Job(every=timedelta(days=7), retry=6 * _HOUR)
 UPKEEP = Job(every=23 * _HOUR)
 """Verifying and pruning follow a backup: after less than a day, so that each daily one does."""
+THINNING = Job(every=UPKEEP.every / 2)
 
 
 def due_at(
@@ -61,6 +63,7 @@ def due_at(
     return min(times)
 
 
+@lru_cache(maxsize=1024)  # each step of a round asks for every volume and app
 def next_time(cron: str, after: datetime) -> datetime:
     """Return a valid cron schedule's next time."""
     return next_run(cron, after) or after + _YEAR

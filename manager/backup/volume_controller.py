@@ -9,6 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.backup.cluster.status import next_attempt_at
 from manager.backup.due import LONGEST_SLEEP
 from manager.backup.restore_tests import RestoreTests
 from manager.backup.take_over import paused_place
@@ -27,6 +28,7 @@ from manager.backup.volumes.status import (
     record_of,
     schedule_of,
 )
+from manager.backup.volumes.thinning import Thinning
 from manager.controller_runner import Jobs
 from manager.data_locks import awaited_work
 from manager.orchestration.scheduler.volume_advice import is_lost
@@ -34,6 +36,7 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store.keyed_changes import insert
 from manager.volume_moves import switching_volumes
+from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Delete, Group, Update
@@ -43,6 +46,9 @@ from shoal.model.states import TaskState
 from shoal.model.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
 
 AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
+HEAD_START = 5.0
+"""The seconds for which a scheduled backup waits for the cluster's, and for one that has just
+begun on its node. Each needs over 32 MB to open its key, and most have ended by then."""
 MEMBERS_AT_ONCE = 9
 """The volumes of a member group exceed the limits above, to be read at the same time."""
 START_WAIT = timedelta(minutes=5)
@@ -66,6 +72,8 @@ class VolumeBackups:
         self._view = tools.memory
         self._jobs = jobs
         self._backups: dict[str, AppVolume] = {}
+        self._begun: dict[str, float] = {}
+        self._thinnings = defaultdict[str, Thinning](Thinning)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._marking = asyncio.Lock()
         self._tests = RestoreTests(tools)
@@ -78,6 +86,8 @@ class VolumeBackups:
         if changes := list(self._record_changes(volumes, covered, now)):
             await self._write(changes)
             return 0.0
+        for key in self._thinnings.keys() - {volume.key for volume in covered}:
+            del self._thinnings[key]
         if await self._serve_rollouts(now):
             return 0.0
         restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
@@ -189,6 +199,7 @@ class VolumeBackups:
                 self._jobs.cancel(key)
         running = set(self._jobs.running)
         self._backups = {key: v for key, v in self._backups.items() if key in running}
+        self._begun = {key: self._begun[key] for key in self._backups}
         if _TEST not in running:
             self._tested = None
 
@@ -208,11 +219,24 @@ class VolumeBackups:
                 continue
             elif times[volume] > now:  # only its cleanup was interrupted
                 self._start(schedule, [volume], now)
+            elif (seconds := self._head_start(schedule, volume, records[volume], now)) > 0:
+                yield seconds
             elif not waits_for_database(view, volume, times, now):
                 if together := self._starting_with(schedule, volume, times, now):
                     self._start(schedule, together, max(map(times.__getitem__, together)))
                 else:
                     yield _START_POLL_SECONDS
+
+    def _head_start(
+        self, schedule: Schedule, volume: AppVolume, record: VolumeBackupRecord, now: datetime
+    ) -> float:
+        """Return how long a due backup still waits for others; never if a user waits for it."""
+        if is_requested(schedule, record):
+            return 0.0
+        on_node = (v.key for v in self._backups.values() if v.node_id == volume.node_id)
+        ages = [monotonic() - self._begun[key] for key in on_node]
+        ages.append((now - next_attempt_at(self._view, schedule.cluster, now)).total_seconds())
+        return max((HEAD_START - age for age in ages if age >= 0), default=0.0)
 
     def _starting_with(
         self,
@@ -240,6 +264,7 @@ class VolumeBackups:
         start = JointStart((volume.key for volume in volumes), due)
         for volume in volumes:
             self._backups[volume.key] = volume
+            self._begun[volume.key] = monotonic()
             self._jobs.start(volume.key, partial(self._back_up, schedule, volume, start))
 
     def _is_starting(self, volume: AppVolume) -> bool:
@@ -263,8 +288,9 @@ class VolumeBackups:
             return self._tested is not None and self._tested.name == volume.name
 
         async with self._locked({volume.name}):
+            thinning = self._thinnings[volume.key]
             job = BackupJob(
-                self._tools, schedule, volume, start, self._marking, is_being_tested
+                self._tools, schedule, volume, start, self._marking, is_being_tested, thinning
             )
             await job.run()
 

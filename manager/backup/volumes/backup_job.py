@@ -37,6 +37,7 @@ from manager.backup.volumes.status import (
     schedule_of,
 )
 from manager.backup.volumes.storages import read_saved
+from manager.backup.volumes.thinning import Thinning
 from manager.store.keyed_changes import delete, edit, put
 from manager.view import View, primary_of
 from shoal.model.backup import MANUAL, SCHEDULED
@@ -80,6 +81,7 @@ class BackupJob:
         start: JointStart,
         marking: asyncio.Lock,
         is_being_tested: Callable[[], bool],
+        thinning: Thinning,
     ) -> None:
         self._tools = tools
         self._schedule = schedule
@@ -87,6 +89,7 @@ class BackupJob:
         self._start = start
         self._marking = marking
         self._is_being_tested = is_being_tested
+        self._thinning = thinning
         self._now = tools.clock.now
         self._awaited = AwaitedBackup(tools.memory, volume, self._record)
 
@@ -106,6 +109,8 @@ class BackupJob:
         is_saved = next_backup_at(self._tools.memory, self._schedule, begun, now) > now
         if is_saved:
             self._start.leave(self._volume.key)
+        if is_requested(self._schedule, begun):
+            self._thinning.require()
         try:
             async with asyncio.timeout(_MAX_HOURS * 3600):
                 await self._mark_storage()
@@ -114,6 +119,7 @@ class BackupJob:
                     if not is_saved:  # else the last leader was lost while it cleaned up
                         await self._back_up_or_make_room(repository, begun)
                         is_saved = True
+                        self._thinning.count_backup()
                     await self._verify(repository)
                     await self._thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
@@ -212,6 +218,8 @@ class BackupJob:
             is_retry=begun.failures > 0,
         )
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
+        if done.doubts or doubt:
+            self._thinning.require()
         if done.dump_error:
             _log.warning("volume backup failed", volume=volume.key, reason=done.dump_error)
         last = FinishedBackup(
@@ -311,16 +319,21 @@ class BackupJob:
 
     async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
         record, now = self._record, self._now()
-        if record.damage or record.unverified_since:  # an old backup may be the only intact one
+        is_unverified = record.damage or record.unverified_since
+        if is_unverified or self._is_being_tested() or self._has_failed_test():
+            self._thinning.require()
+            return  # an old backup may be the only intact one
+        prunes = is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now
+        if not prunes and not self._thinning.is_due(self._schedule, now):
             return
-        if self._is_being_tested() or self._has_failed_test():
-            return
+        self._thinning.require()
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
         if old and (kept := await self._last_good_runs()):
             old = [snapshot for snapshot in old if snapshot.tags.get("run") not in kept]
         await repository.forget(with_other_files(old, snapshots, now))
-        if is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now:
+        self._thinning.succeed(self._schedule, now)
+        if prunes:
             await repository.prune()
             await self._store(pruned_at=now)
 

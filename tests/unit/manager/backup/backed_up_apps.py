@@ -76,8 +76,10 @@ class Repository:
         self.is_damaged = False
         self.turns: list[int] = []
         self.prunes = 0
+        self.listings = 0
 
     async def snapshots(self):
+        self.listings += 1
         return [snapshot for snapshot, _ in self.saved.values()]
 
     async def verify(self, turn):
@@ -129,6 +131,7 @@ class Disks:
         self.created_at = {}
         self.failing: set[str] = set()
         self.running: list[str] = []
+        self.most_running = 0
         self.seconds = JOB_SECONDS
         self._count = 0
         self.dump_error = ""
@@ -171,6 +174,7 @@ class Disks:
     async def _work(self, volume) -> None:
         assert volume not in self.running
         self.running.append(volume)
+        self.most_running = max(self.most_running, len(self.running))
         try:
             await asyncio.sleep(self.seconds)
         finally:

@@ -8,14 +8,19 @@ from msgspec.structs import replace
 
 from manager.api.backups import BackupHandlers
 from manager.apps.specs.member_readiness import Presences
+from manager.backup.due import next_time
+from manager.backup.volume_controller import HEAD_START
 from manager.backup.volumes.status import backup_status
+from manager.backup.volumes.thinning import MOST_UNTHINNED
 from manager.monitoring.alerts.rules import Tracker
 from manager.reboots.obstacles import before_moves
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
+from shoal.model.backup import BackupSchedule
 from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.volume_backups import VolumeBackupRecord, VolumeSchedule
+from tests.polling import until
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import (
     HOUR,
@@ -25,6 +30,9 @@ from tests.unit.manager.backup.backed_up_apps import (
     backed_up_apps,
     simulated,
 )
+
+UNTESTED = app_with("data", deploy={"labels": {"shoal.backup.test": "false"}})
+"""A restore test also lists the snapshots, and postpones the thinning."""
 
 
 def alerted(apps) -> list[str]:
@@ -249,3 +257,102 @@ async def test_verification_and_pruning_go_on_after_the_clock_is_set_back(apps) 
     await apps.back_up()
     repository = apps.storage.repositories["shop_data"]
     assert (repository.turns, repository.prunes) == ([0, 1], 1)
+
+
+async def saved_count(repository, is_reached) -> None:
+    async with asyncio.timeout(30 * MINUTE):
+        await until(lambda: len(repository.saved), is_reached, seconds=None, pause=7)
+
+
+@simulated
+async def test_frequent_backups_are_thinned_together_and_by_the_same_rules(apps) -> None:
+    await apps.deploy(UNTESTED)
+    retention = Retention(hourly=0, daily=1, weekly=0, monthly=0)
+    await apps.schedule(cron="* * * * *", retention=retention)
+    repository = apps.storage.repositories["shop_data"]
+    listings = repository.listings
+    await saved_count(repository, lambda count: count == MOST_UNTHINNED + 1)
+    assert repository.listings == listings
+    await asyncio.sleep(MINUTE)
+    # The first backup stays too, because a command asked for it.
+    assert (len(repository.saved), repository.listings) == (2, listings + 1)
+
+
+@pytest.mark.parametrize("cause", ["request", "retention", "leader", "pruning"])
+def test_thinning_does_not_wait_after(cause: str) -> None:
+    run_virtually(thin_after(cause))
+
+
+async def thin_after(cause: str) -> None:
+    async with backed_up_apps() as apps:
+        await apps.deploy(UNTESTED)
+        retention = Retention(hourly=0, daily=1, weekly=0, monthly=0)
+        await apps.schedule(cron="* * * * *", retention=retention)
+        repository = apps.storage.repositories["shop_data"]
+        await saved_count(repository, lambda count: count == 4)
+        (record,) = apps.memory.all_keyed(VolumeBackupRecord)
+        (schedule,) = apps.memory.all_keyed(VolumeSchedule)
+        if cause == "request":
+            await apps.call(apps.handlers.back_up, BackupRequest())
+        elif cause == "retention":
+            changed = replace(schedule, retention=replace(retention, weekly=1))
+            await apps.manager.write(Update(changed))
+        elif cause == "leader":
+            await apps.change_leader()
+        else:
+            earlier = apps.now() - timedelta(hours=23)
+            await apps.manager.write(Update(replace(record, pruned_at=earlier)))
+        await saved_count(repository, lambda count: count != 4)
+        assert len(repository.saved) == 2
+
+
+@simulated
+async def test_failed_thinning_is_reported_and_repeated_after_each_backup(apps) -> None:
+    await apps.deploy(app_with("data", "logs"))
+    await apps.schedule(cron="* * * * *")
+    repository = apps.storage.repositories["shop_data"]
+
+    async def refuse(_snapshots):
+        raise FailedPrecondition("the object is locked")
+
+    repository.forget = refuse
+    await apps.back_up()
+    await asyncio.sleep(3 * MINUTE)
+    await apps.settle()
+    assert {v.volume: v.message for v in backup_status(apps.memory, apps.now()).volumes} == {
+        "shop_data": "old backups were not deleted: the object is locked",
+        "shop_logs": "",
+    }
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_requested", "at_once"), [(2, False, 1), (20, False, 2), (2, True, 2)]
+)
+def test_only_long_or_requested_backups_overlap_on_a_node(seconds, is_requested, at_once):
+    assert run_virtually(most_at_once(seconds, is_requested)) == at_once
+
+
+async def most_at_once(seconds: int, is_requested: bool) -> int:
+    async with backed_up_apps() as apps:
+        await apps.deploy(app_with("one", "two", "three", on="w1"))
+        await apps.schedule(cron="*/2 * * * *")
+        await apps.settle()
+        apps.disks.seconds, apps.disks.most_running = seconds, 0
+        if is_requested:
+            await apps.call(apps.handlers.back_up, BackupRequest())
+        await asyncio.sleep(4 * MINUTE)
+        assert all(len(each.saved) > 1 for each in apps.storage.repositories.values())
+        return apps.disks.most_running
+
+
+@simulated
+async def test_scheduled_backup_waits_briefly_for_that_of_the_cluster(apps) -> None:
+    await apps.deploy(app_with("data"))
+    await apps.schedule(cron="* * * * *")
+    (schedule,), now = apps.memory.all_keyed(BackupSchedule), apps.now()
+    due = next_time("* * * * *", now)
+    await apps.manager.write(Update(replace(schedule, updated_at=now, due_at=due)))
+    await asyncio.sleep((due - now).total_seconds() + HEAD_START - 1)
+    assert not apps.disks.running
+    await asyncio.sleep(2)  # nothing takes the cluster's backup here
+    assert apps.disks.running == ["shop_data"]
