@@ -8,9 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
-from scripts.benchmarks.cost import logs, probes, ssh
+from scripts.benchmarks.cost import backups, logs, probes, ssh
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
+    "backups": backups.measure,
     "logs": logs.measure,
     "ssh": ssh.measure,
     "probes": probes.measure,
