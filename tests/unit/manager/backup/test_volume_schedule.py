@@ -303,6 +303,7 @@ async def thin_after(cause: str) -> None:
             earlier = apps.now() - timedelta(hours=23)
             await apps.manager.write(Update(replace(record, pruned_at=earlier)))
         await saved_count(repository, lambda count: count != 4)
+        await apps.settle()
         assert len(repository.saved) == 2
 
 
