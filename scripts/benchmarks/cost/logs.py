@@ -36,6 +36,7 @@ LINE = b"GET /articles/2026/what-a-log-line-costs HTTP/1.1 200 5120 0.0021 ~\n"
 CASES = ("written", "docker_logs", "service_logs", "shoal_logs", "syslog")
 _SIZES = 5
 _LINES = 200  # at each size
+_LEAD_LINES = 40  # not measured: after the filling, the pace must be steady again
 _FILLER = b"x" * 7999 + b"\n"
 _RECORD_BYTES = 45  # what conmon adds to a line
 _BURST = "dd if=/dev/zero bs=64k count=1100 2>/dev/null"  # over three files
@@ -174,12 +175,14 @@ def _cost(writers: dict[Host, _Writer], host: Host) -> dict[str, float]:
         programs["search"] = list(children - set(programs["conmon"]))
     spent = dict.fromkeys(programs, 0.0)
     for _ in range(_SIZES):
+        writers[host].write(_LEAD_LINES)
         for name, pids in programs.items():
             spent[name] -= sum(map(processor_seconds, pids))
         writers[host].write(_LINES)
         for name, pids in programs.items():
             spent[name] += sum(map(processor_seconds, pids))
-        writers[host].fill(MAX_SIZE // _SIZES - _LINES * (len(LINE) + _RECORD_BYTES))
+        written = (_LEAD_LINES + _LINES) * (len(LINE) + _RECORD_BYTES)
+        writers[host].fill(MAX_SIZE // _SIZES - written)
     spent["ms"] = sum(spent.values())
     return {name: seconds * 1e3 / (_SIZES * _LINES) for name, seconds in spent.items()}
 
