@@ -8,10 +8,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
-from scripts.benchmarks.cost import backups, logs, probes, ssh
+from scripts.benchmarks.cost import backups, images, logs, probes, ssh
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
     "backups": backups.measure,
+    "images": images.measure,
     "logs": logs.measure,
     "ssh": ssh.measure,
     "probes": probes.measure,
