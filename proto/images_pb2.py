@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"M\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08\x12\x15\n\rtakes_tickets\x18\x03 \x01(\x08\"\xd6\x01\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\x12\x36\n\x07tickets\x18\x06 \x03(\x0b\x32%.shoal.FindImageResponse.TicketsEntry\x1a.\n\x0cTicketsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"3\n\x11\x46indLayersRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\r\n\x05since\x18\x02 \x01(\x01\"9\n\x12\x46indLayersResponse\x12#\n\x07sources\x18\x01 \x03(\x0b\x32\x12.shoal.LayerSource\">\n\x0bLayerSource\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06ticket\x18\x03 \x01(\t\"\x17\n\x15ListBuiltStepsRequest\"9\n\x16ListBuiltStepsResponse\x12\x1f\n\x05steps\x18\x01 \x03(\x0b\x32\x10.shoal.BuiltStep\"_\n\tBuiltStep\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08image_id\x18\x02 \x01(\t\x12\x10\n\x08manifest\x18\x03 \x01(\t\x12\x10\n\x08\x62uilt_at\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"\x15\n\x13\x43heckSharingRequest\"&\n\x14\x43heckSharingResponse\x12\x0e\n\x06\x62y_all\x18\x01 \x01(\x08\"$\n\x11\x46indNeededRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"^\n\x12\x46indNeededResponse\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0e\n\x06seeded\x18\x02 \x03(\t\x12\x13\n\x0bknows_seeds\x18\x03 \x01(\x08\x12\x12\n\nknows_tags\x18\x04 \x01(\x08\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xb0\x03\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12\x41\n\nFindLayers\x12\x18.shoal.FindLayersRequest\x1a\x19.shoal.FindLayersResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12\x41\n\nFindNeeded\x12\x18.shoal.FindNeededRequest\x1a\x19.shoal.FindNeededResponse\x12G\n\x0c\x43heckSharing\x12\x1a.shoal.CheckSharingRequest\x1a\x1b.shoal.CheckSharingResponse\x12M\n\x0eListBuiltSteps\x12\x1c.shoal.ListBuiltStepsRequest\x1a\x1d.shoal.ListBuiltStepsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"M\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08\x12\x15\n\rtakes_tickets\x18\x03 \x01(\x08\"\xd6\x01\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\x12\x36\n\x07tickets\x18\x06 \x03(\x0b\x32%.shoal.FindImageResponse.TicketsEntry\x1a.\n\x0cTicketsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"3\n\x11\x46indLayersRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\r\n\x05since\x18\x02 \x01(\x01\"9\n\x12\x46indLayersResponse\x12#\n\x07sources\x18\x01 \x03(\x0b\x32\x12.shoal.LayerSource\">\n\x0bLayerSource\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06ticket\x18\x03 \x01(\t\"\x17\n\x15ListBuiltStepsRequest\"9\n\x16ListBuiltStepsResponse\x12\x1f\n\x05steps\x18\x01 \x03(\x0b\x32\x10.shoal.BuiltStep\"_\n\tBuiltStep\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08image_id\x18\x02 \x01(\t\x12\x10\n\x08manifest\x18\x03 \x01(\t\x12\x10\n\x08\x62uilt_at\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"\x15\n\x13\x43heckSharingRequest\"B\n\x14\x43heckSharingResponse\x12\x0e\n\x06\x62y_all\x18\x01 \x01(\x08\x12\x1a\n\x12managers_keep_gzip\x18\x02 \x01(\x08\"$\n\x11\x46indNeededRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"^\n\x12\x46indNeededResponse\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0e\n\x06seeded\x18\x02 \x03(\t\x12\x13\n\x0bknows_seeds\x18\x03 \x01(\x08\x12\x12\n\nknows_tags\x18\x04 \x01(\x08\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xb0\x03\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12\x41\n\nFindLayers\x12\x18.shoal.FindLayersRequest\x1a\x19.shoal.FindLayersResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12\x41\n\nFindNeeded\x12\x18.shoal.FindNeededRequest\x1a\x19.shoal.FindNeededResponse\x12G\n\x0c\x43heckSharing\x12\x1a.shoal.CheckSharingRequest\x1a\x1b.shoal.CheckSharingResponse\x12M\n\x0eListBuiltSteps\x12\x1c.shoal.ListBuiltStepsRequest\x1a\x1d.shoal.ListBuiltStepsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -54,17 +54,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHECKSHARINGREQUEST']._serialized_start=682
   _globals['_CHECKSHARINGREQUEST']._serialized_end=703
   _globals['_CHECKSHARINGRESPONSE']._serialized_start=705
-  _globals['_CHECKSHARINGRESPONSE']._serialized_end=743
-  _globals['_FINDNEEDEDREQUEST']._serialized_start=745
-  _globals['_FINDNEEDEDREQUEST']._serialized_end=781
-  _globals['_FINDNEEDEDRESPONSE']._serialized_start=783
-  _globals['_FINDNEEDEDRESPONSE']._serialized_end=877
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=879
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=919
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=921
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=978
-  _globals['_LASTCOPY']._serialized_start=980
-  _globals['_LASTCOPY']._serialized_end=1024
-  _globals['_IMAGES']._serialized_start=1027
-  _globals['_IMAGES']._serialized_end=1459
+  _globals['_CHECKSHARINGRESPONSE']._serialized_end=771
+  _globals['_FINDNEEDEDREQUEST']._serialized_start=773
+  _globals['_FINDNEEDEDREQUEST']._serialized_end=809
+  _globals['_FINDNEEDEDRESPONSE']._serialized_start=811
+  _globals['_FINDNEEDEDRESPONSE']._serialized_end=905
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=907
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=947
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=949
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=1006
+  _globals['_LASTCOPY']._serialized_start=1008
+  _globals['_LASTCOPY']._serialized_end=1052
+  _globals['_IMAGES']._serialized_start=1055
+  _globals['_IMAGES']._serialized_end=1487
 # @@protoc_insertion_point(module_scope)

@@ -272,15 +272,19 @@ class CheckSharingResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     BY_ALL_FIELD_NUMBER: _builtins.int
+    MANAGERS_KEEP_GZIP_FIELD_NUMBER: _builtins.int
     by_all: _builtins.bool
+    managers_keep_gzip: _builtins.bool
+    """Every manager keeps the blobs of another one's build step as they are. False before 0.6.0."""
     def __init__(
         self,
         *,
         by_all: _builtins.bool = ...,
+        managers_keep_gzip: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["by_all", b"by_all"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["by_all", b"by_all", "managers_keep_gzip", b"managers_keep_gzip"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -205,14 +205,7 @@ class SystemHandlers:
             raise InvalidArgument(f"unknown object type: {min(unknown)}", field="type")
         usage: dict[str, Any] = {}
         if "image" in types:
-            images = self._images.list()
-            sizes = {
-                layer: size
-                for image in images
-                for layer, size in zip(image.layers, image.layer_sizes, strict=True)
-            }
-            usage["LayersSize"] = sum(sizes.values())
-            usage["Images"] = self._image_rows(call.version)
+            usage |= await self._image_usage(call.version)
         if "container" in types:
             usage["Containers"] = list(
                 await self._engine.queries.list_containers(
@@ -225,8 +218,8 @@ class SystemHandlers:
             usage["BuildCache"] = [cache_row(cache) for cache in await self._caches.usage()]
         return call.json(usage)
 
-    def _image_rows(self, version: Version) -> list[dict[str, Any]]:
-        """Return the same images as `docker images`, without build steps."""
+    async def _image_usage(self, version: Version) -> dict[str, Any]:
+        """Describe the same images as `docker images`, with the bytes that they take."""
         images = listing.select(
             self._images.list(),
             Filters({}),
@@ -235,11 +228,15 @@ class SystemHandlers:
             now=self._clock.now(),
             include_steps=False,
         )
+        disk = await self._images.disk_usage()
         users = Counter(container.record.image_id for container in self._engine.registry)
-        return [
-            row | {"Containers": users[row["Id"]]}
-            for row in listing.rows(images, version, shared=True)
-        ]
+        total, sizes = await asyncio.to_thread(lambda: (disk.of_images(), disk.rows(images)))
+        rows = listing.rows(images, version, shared=False)
+        for row in rows:
+            size, shared = sizes[row["Id"]]
+            row |= {key: size for key in ("Size", "VirtualSize") if key in row}
+            row |= {"SharedSize": shared, "Containers": users[row["Id"]]}
+        return {"LayersSize": total, "Images": rows}
 
     async def _volumes(self) -> list[dict[str, Any]]:
         """Return the volumes with their sizes. Like Docker, skip volumes with options."""

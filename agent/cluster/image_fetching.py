@@ -25,6 +25,7 @@ from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from agent.images.suspects import Suspect
 from proto import images_pb2, images_pb2_grpc
+from shoal.common.clock import monotonic
 from shoal.common.cluster.rpc import UnaryMethod
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
@@ -47,6 +48,9 @@ _log = structlog.get_logger(__name__)
 
 _STEPS_SECONDS = 6.0
 """Timeout for listing cached build steps; exceeds a manager's timeout for one node."""
+_GZIP_CHECK_SECONDS = 2.0
+_GZIP_ANSWER_SECONDS = 30.0
+"""How long the managers' answer counts, so that a build does not ask for each step."""
 
 LOOKUPS, LOOKUP_PAUSE_SECONDS = 4, 1.0
 """How often a pull looks for an image while a node that may have it does not respond."""
@@ -127,6 +131,8 @@ class NodeImages:
         self._manager_ids = manager_ids
         self._reachable = ReachableHosts()
         self._shared_pulls = _SharedPulls()
+        self._keep_gzip = False  # plain layers are always safe
+        self._gzip_checked_until = 0.0
         self._context = lru_cache(maxsize=1)(_context_for_any_node)
 
     async def check(self, text: str) -> None:
@@ -296,6 +302,21 @@ class NodeImages:
         except ClusterError as error:  # a manager of an earlier version does not know the call
             _log.info("cannot query managers for image sharing support", reason=str(error))
             return False
+
+    async def managers_keep_gzip(self) -> bool:
+        """Whether other managers keep a step's blobs; if none responds, the last answer."""
+        if self._current.get().role is not Role.MANAGER or len(self._manager_ids()) == 1:
+            return True
+        if monotonic() >= self._gzip_checked_until:
+            try:
+                async with asyncio.timeout(_GZIP_CHECK_SECONDS):
+                    request = images_pb2.CheckSharingRequest()
+                    reply = await self._ask(lambda stub: stub.CheckSharing, request)
+                self._keep_gzip = reply.managers_keep_gzip
+            except (ClusterError, TimeoutError) as error:
+                _log.info("cannot query managers for gzip support", reason=str(error))
+            self._gzip_checked_until = monotonic() + _GZIP_ANSWER_SECONDS
+        return self._keep_gzip
 
     async def built_steps(self) -> Sequence[BuiltStep]:
         """List the build steps cached on other managers; empty on a worker."""

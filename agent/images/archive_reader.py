@@ -5,32 +5,25 @@ only after the store has verified every digest and unpacked every layer. File na
 archive are never used as host paths. Blocking: the store calls it in a thread.
 """
 
-import asyncio
-import bz2
 import hashlib
-import lzma
 import os
 import posixpath
 import tarfile
-import zlib
-from collections.abc import AsyncIterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import IO, Any, Protocol
+from typing import IO, Protocol
 
 import msgspec
 
 from agent.images import manifest as documents
-from agent.images import zstd
 from agent.images.image import USER, Origin
 from agent.images.manifest import Descriptor, Index, Manifest, blob_path
 from agent.images.platforms import Platform, fits
 from agent.images.written_files import LayerFiles
-from shoal.common.aio.uninterrupted import open_in_thread
-from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
+from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference
 
 _CHUNK = 1 << 20
-_MAX_BUFFERED = 32
 _MAX_MEMBERS = 100_000
 _MAX_LINKS = 8
 _MAX_NESTING = 4
@@ -47,6 +40,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
             store has them.
         written: the files of layers that need no unpacking, by diff id.
         recipes: the recipes of layers that a build has written, by diff id.
+        gzipped: the gzip blobs whose diff id this host has computed, by diff id.
         tags: full references with a tag.
         digests: full references with a digest.
         parent: id of the parent image, if known.
@@ -62,6 +56,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
     staged: Mapping[str, Path]
     written: Mapping[str, LayerFiles] = {}
     recipes: Mapping[str, str] = {}
+    gzipped: Mapping[str, str] = {}
     indexes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
@@ -83,130 +78,6 @@ class _ManifestEntry(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
     layers: tuple[str, ...] | None = None
     repo_tags: tuple[str, ...] | None = None
     parent: str = ""
-
-
-class DecompressingWriter:
-    """Streams an archive to a file, decompressing it and enforcing a size limit."""
-
-    def __init__(self, target: IO[bytes], limit: int) -> None:
-        self._target = target
-        self._left = limit
-        self._limit = limit
-        self._head = b""
-        self._decoder: Any = None
-        self._is_detected = False
-        self.is_zstd = False  # zstd is written unchanged and decompressed at the end
-
-    @classmethod
-    async def write_archive(cls, file: Path, archive: AsyncIterable[bytes], limit: int) -> None:
-        """Write a whole archive, decompressed, to a file."""
-        target = await open_in_thread(lambda: file.open("wb"))
-        with target:
-            writer, buffered = cls(target, limit), list[bytes]()
-            async for chunk in archive:
-                buffered.append(chunk)
-                # Batch chunks: switching to a thread costs more than the write.
-                if len(buffered) >= _MAX_BUFFERED:
-                    await asyncio.to_thread(writer.write, b"".join(buffered))
-                    buffered.clear()
-            await asyncio.to_thread(writer.write, b"".join(buffered))
-            await asyncio.to_thread(writer.finish)
-        if writer.is_zstd:
-            packed = file.with_name(f"{file.name}.zst")
-            await asyncio.to_thread(file.rename, packed)
-            async with zstd.decompressed(packed) as plain:
-                await cls.write_archive(file, zstd.chunks(plain), limit)
-            await asyncio.to_thread(packed.unlink)
-
-    def write(self, chunk: bytes) -> None:
-        """Write the next chunk; chunks may be of any size."""
-        if not self._is_detected:
-            self._head += chunk
-            if len(self._head) < 6:
-                return
-            chunk = self._detect_compression()
-        self._decompress(chunk)
-
-    def finish(self) -> None:
-        """Finish the file, and check that the compressed stream was complete."""
-        if not self._is_detected:
-            self._decompress(self._detect_compression())
-        if self._decoder is not None and not self._decoder.eof:
-            raise InvalidArgument(
-                "the archive is truncated: its compressed stream is incomplete"
-            )
-        self._target.truncate()
-        self._target.flush()
-
-    def _detect_compression(self) -> bytes:
-        head, self._head, self._is_detected = self._head, b"", True
-        self.is_zstd = zstd.is_zstd(head)
-        self._decoder = _decoder_for(head)
-        return head
-
-    def _decompress(self, chunk: bytes) -> None:
-        if self._decoder is None:
-            self._write_plain(chunk)
-            return
-        try:
-            while chunk:
-                chunk = self._decompress_chunk(chunk)
-        except (zlib.error, lzma.LZMAError, OSError, EOFError) as error:
-            if isinstance(error, OSError) and error.errno is not None:
-                raise
-            raise InvalidArgument(f"the archive's compression is broken: {error}") from error
-
-    def _decompress_chunk(self, chunk: bytes) -> bytes:
-        """Write one chunk of output, and return the rest of the input."""
-        if self._decoder.eof:
-            if not chunk.strip(b"\0"):
-                return b""
-            self._decoder = _decoder_for(chunk)
-            if self._decoder is None:
-                raise InvalidArgument("there is data after the end of the archive's stream")
-        self._write_plain(self._decoder.decompress(chunk, _CHUNK))
-        if isinstance(self._decoder, _Gzip):
-            return self._decoder.left
-        while not self._decoder.eof and not self._decoder.needs_input:
-            self._write_plain(self._decoder.decompress(b"", _CHUNK))
-        return bytes(self._decoder.unused_data) if self._decoder.eof else b""
-
-    def _write_plain(self, plain: bytes) -> None:
-        self._left -= len(plain)
-        if self._left < 0:
-            raise ResourceExhausted(f"the archive is larger than {self._limit} bytes")
-        if plain != bytes(len(plain)):
-            self._target.write(plain)
-        else:  # leave a hole: some archives end in gigabytes of zeros
-            self._target.seek(len(plain), os.SEEK_CUR)
-
-
-class _Gzip:
-    """Adapts zlib's decompressor to the bz2 and lzma interface; `left` is unread input."""
-
-    def __init__(self) -> None:
-        self._inner = zlib.decompressobj(wbits=31)
-
-    @property
-    def eof(self) -> bool:
-        return self._inner.eof
-
-    @property
-    def left(self) -> bytes:
-        return self._inner.unused_data if self.eof else self._inner.unconsumed_tail
-
-    def decompress(self, chunk: bytes, size: int) -> bytes:
-        return self._inner.decompress(chunk, size)
-
-
-def _decoder_for(head: bytes) -> Any:
-    if head.startswith(b"\x1f\x8b"):
-        return _Gzip()
-    if head.startswith(b"BZh"):
-        return bz2.BZ2Decompressor()
-    if head.startswith(b"\xfd7zXZ\x00"):
-        return lzma.LZMADecompressor(memlimit=1 << 28)
-    return None
 
 
 def read_archive(

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 import tempfile
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,11 +13,12 @@ from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import BlobStore, LostBlob
 from agent.images.catalog import ImageRecord
 from agent.images.damage_reports import DamageReports
+from agent.images.disk_usage import DiskUsage
 from agent.images.from_records import damaged_image, make_image
 from agent.images.image import Image
 from agent.images.in_use import Leases
 from agent.images.layers import LayerStore, OnLayer
-from agent.images.manifest_formats import with_one_format
+from agent.images.manifest_formats import ManifestFormat, reformat
 from agent.images.settings import ImageSettings
 from agent.images.steps import run_steps
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -65,27 +66,36 @@ class ImageContent:
             self.rebuild_manifest(record)
 
     def rebuild_manifest(self, record: ImageRecord) -> None:
-        """Write a lost manifest again, if Shoal composed it from plain layers. Blocking."""
+        """Write a lost manifest again, if Shoal composed it. Blocking."""
         if self.blobs.has(record.manifest):
             return
         with suppress(LostBlob, OSError):  # it stays lost, and is reported
-            config = documents.parse_config(self.blobs.read(record.id))
-            composed = documents.compose_manifest(
-                self._descriptor(record.id, documents.DOCKER_CONFIG),
-                [
-                    self._descriptor(diff_id, documents.DOCKER_LAYER)
-                    for diff_id in config.rootfs.diff_ids or ()
-                ],
-            )
-            for content in (composed, with_one_format(composed)):
+            for content in self._possible_manifests(record.id):
                 if documents.digest_of(content) == record.manifest:
                     with tempfile.TemporaryDirectory(dir=self.tmp) as staging:
                         self.blobs.add([content], {}, Path(staging))
+                    return
 
-    def _descriptor(self, digest: str, kind: str) -> documents.Descriptor:
-        return documents.Descriptor(
-            digest=digest, size=self.blobs.size(digest), media_type=kind
+    def _possible_manifests(self, image_id: str) -> Iterator[bytes]:
+        diff_ids = documents.parse_config(self.blobs.read(image_id)).rootfs.diff_ids or ()
+        config = documents.Descriptor(
+            digest=image_id, size=self.blobs.size(image_id), media_type=documents.DOCKER_CONFIG
         )
+        gzipped = self.layers.gzipped(diff_ids)
+        without_plain = {key: blob for key, blob in gzipped.items() if not self.blobs.has(key)}
+        for chosen in (without_plain, gzipped):
+            pairs = [(diff_id, chosen.get(diff_id, diff_id)) for diff_id in diff_ids]
+            layers = [documents.new_layer(*pair, self.blobs.size(pair[1])) for pair in pairs]
+            composed = documents.compose_manifest(config, layers)
+            yield composed
+            yield reformat(composed, ManifestFormat(is_oci=True))
+
+    def find_recipes(self, recipes: Collection[str]) -> dict[str, tuple[str, str]]:
+        """Return the diff id and the blob for each known recipe. They may be gone. Blocking."""
+        found = self.layers.find_recipes(recipes)
+        not_plain = {diff_id for diff_id in found.values() if not self.blobs.has(diff_id)}
+        gzipped = self.layers.gzipped(not_plain) if not_plain else {}
+        return {key: (diff_id, gzipped.get(diff_id, diff_id)) for key, diff_id in found.items()}
 
     def lost_blobs(self, record: ImageRecord, manifest: str = "") -> list[str]:
         """Return the blobs that an image needs, but that are missing or known to be damaged."""
@@ -142,6 +152,8 @@ class ImageContent:
         await self.unpack(incoming.manifest, diff_ids, on_unpacked)
         for diff_id, blob in known.items():
             await self.layers.verify(diff_id, blob.digest)
+        if incoming.gzipped:
+            await uninterrupted(asyncio.to_thread(self.layers.add_gzipped, incoming.gzipped))
         if incoming.recipes:
             await uninterrupted(asyncio.to_thread(self.layers.add_recipes, incoming.recipes))
 
@@ -240,6 +252,18 @@ class ImageContent:
         """Return the digests of an image's blobs, and its diff ids."""
         blobs = {blob for digest in record.manifests for blob in self._blobs_of(digest)}
         return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
+
+    def disk_usage(self, images: Sequence[tuple[ImageRecord, Image]]) -> DiskUsage:
+        """Measure the blobs and layers of these images. Blocking."""
+        parts = {record.id: self.digests_of(record, image) for record, image in images}
+        sizes = dict.fromkeys(set[str]().union(*parts.values()), 0)
+        for _, image in images:
+            sizes.update(zip(image.layers, image.layer_sizes, strict=True))
+        for digest in sizes:
+            with suppress(FileNotFoundError):  # it is only a diff id, or lost
+                status = self.blobs.path(digest).lstat()
+                sizes[digest] += min(status.st_size, status.st_blocks * 512)  # without holes
+        return DiskUsage([image for _, image in images], parts, sizes)
 
     def knows_parts(self, record: ImageRecord, image: Image) -> bool:
         """Whether `digests_of` is complete: the documents that list the parts are not lost."""

@@ -19,6 +19,7 @@ import aiohttp
 from agent.images.image import Progress
 from agent.images.manifest import Descriptor
 from agent.images.progress import wait_for_retry
+from agent.images.registry.content_encoding import decoded
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from agent.images.shared_pulls import GrowingFile, PullsUnderWay
@@ -190,7 +191,7 @@ class _Download:
         """Append the rest of the layer, and return the digest of the whole file."""
         if offset == self._layer.size:
             return (await open_in_thread(lambda: _HashingFile(self._file, offset))).close()
-        blob = self._repository.blob(self._layer.digest, offset, self._layer.urls or ())
+        blob = self._repository.blob(self._layer, offset, self._layer.urls or ())
         async with blob as response:
             if response.status != _PARTIAL_CONTENT or not _starts_at(response, offset):
                 offset = 0
@@ -198,7 +199,7 @@ class _Download:
             chunks: list[bytes] = []
             try:
                 size = 0
-                async for chunk in response.content.iter_any():
+                async for chunk in decoded(response):
                     chunks.append(chunk)
                     size += len(chunk)
                     if size >= _WRITE_SIZE:  # switching to a thread costs more than the write

@@ -4,7 +4,9 @@ A child process (`agent.images.unpack`) unpacks it into `tmp/`. After its diff i
 a rename puts it in place. `verify` finds and repairs later damage. `<hex>` is the diff
 id; `<hex>.json` beside the directory holds the layer's size, and `<hex>.digests` what builds
 have read of its files. An empty file `<hex>.<recipe>` says that a build on this host wrote the
-layer from that recipe (`agent.build.builder.copy_layers`).
+layer from that recipe (`agent.build.builder.copy_layers`), and `<hex>.gzip-<blob>` that this
+host has computed the diff id from that blob. Manifests cannot tell that: the blob of a layer
+that exists already is not unpacked.
 """
 
 import asyncio
@@ -19,6 +21,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from agent.disk.layer_writer import GZIP_MAGIC
 from agent.disk.overlay_layers import mounted_layers
 from agent.disk.tree_removal import remove_path, temporary_directory
 from agent.images import zstd
@@ -43,7 +46,7 @@ _log = structlog.get_logger(__name__)
 _GIB = 1 << 30
 _BLOCK_BYTES = 4096
 _SPARE_BYTES, _SPARE_SHARE = 16 << 20, 0.02
-_GZIP = b"\x1f\x8b"
+_GZIP_MARK = "gzip-"
 _PROGRESS_SECONDS = 1.0
 _SYNC_SECONDS = 2.0
 
@@ -270,8 +273,25 @@ class LayerStore:
         names = (name.partition(".") for name in os.listdir(self._root))
         return {recipe: f"sha256:{layer}" for layer, _, recipe in names if recipe in recipes}
 
+    def add_gzipped(self, blobs: Mapping[str, str]) -> None:
+        """Record for each layer that a blob holds it, if that blob is gzip."""
+        self.add_recipes(
+            {
+                diff_id: _GZIP_MARK + blob.removeprefix("sha256:")
+                for diff_id, blob in blobs.items()
+                if blob != diff_id and _head(self._blobs.path(blob)).startswith(GZIP_MAGIC)
+            }
+        )
+
+    def gzipped(self, diff_ids: Collection[str]) -> dict[str, str]:
+        """Return a stored gzip blob for each of the layers that has one."""
+        names = (name.partition(f".{_GZIP_MARK}") for name in os.listdir(self._root))
+        pairs = ((f"sha256:{layer}", f"sha256:{blob}") for layer, _, blob in names if blob)
+        wanted = sorted(pair for pair in pairs if pair[0] in diff_ids)
+        return {diff_id: blob for diff_id, blob in wanted if self._blobs.has(blob)}
+
     def delete_recipes(self, diff_ids: Collection[str]) -> None:
-        """Delete the recipes of layers that were deleted."""
+        """Delete the recipes and gzip records of layers that were deleted."""
         for name in os.listdir(self._root):
             if f"sha256:{name.partition('.')[0]}" in diff_ids:
                 remove_path(self._root / name)
@@ -314,6 +334,8 @@ class LayerStore:
                 await run_all(unpack(*pair) for pair in blobs.items())
             # Otherwise the removal of `work` could empty a layer while it is published.
             await uninterrupted(asyncio.to_thread(self._publish, unpacked))
+        digests = {diff_id: blob.digest for diff_id, blob in blobs.items()}
+        await uninterrupted(asyncio.to_thread(self.add_gzipped, digests))
 
     async def _unpack(
         self,
@@ -338,7 +360,7 @@ class LayerStore:
     def _check_diff_id(self, diff_id: str, blob: str, found: str) -> None:
         # Docker gives plugins the digest of their gzip file, which has its own checksum.
         if diff_id != found and not (
-            diff_id == blob and _head(self._blobs.path(blob)).startswith(_GZIP)
+            diff_id == blob and _head(self._blobs.path(blob)).startswith(GZIP_MAGIC)
         ):
             raise InvalidArgument(
                 f"layer {blob} has diff id {found}, "

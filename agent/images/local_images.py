@@ -32,7 +32,7 @@ import structlog
 from agent.disk.state_files import StateFiles
 from agent.disk.tree_removal import temporary_directory
 from agent.images import manifest as documents
-from agent.images.archive_reader import DecompressingWriter, IncomingImage
+from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import LostBlob
 from agent.images.catalog import (
     Catalog,
@@ -45,6 +45,7 @@ from agent.images.catalog import (
 )
 from agent.images.catalog_file import CatalogFile
 from agent.images.content import ImageContent
+from agent.images.decompression import write_decompressed
 from agent.images.from_records import (
     history_rows,
     images_of,
@@ -166,6 +167,10 @@ class LocalImages:
 
     def has_blob(self, digest: str) -> bool:
         return self._blobs.has(digest)
+
+    def lists_blob(self, digest: str) -> bool:
+        """Whether an image needs a blob, which may be lost."""
+        return bool(self._owners_of(digest))
 
     def blob_path(self, digest: str) -> Path:
         """Return the path of a blob."""
@@ -369,15 +374,15 @@ class LocalImages:
     @asynccontextmanager
     async def layers_of_recipes(
         self, recipes: Collection[str]
-    ) -> AsyncIterator[dict[str, str]]:
-        """Yield the digest of each recipe's layer, if there is one, and keep it meanwhile."""
+    ) -> AsyncIterator[dict[str, tuple[str, str]]]:
+        """Yield the diff id and the blob of each recipe's layer, and keep them meanwhile."""
         layers = self._content.layers
-        found = await asyncio.to_thread(layers.find_recipes, recipes)
-        async with self._leased(set(found.values())):
+        found = await asyncio.to_thread(self._content.find_recipes, recipes)
+        async with self._leased({digest for pair in found.values() for digest in pair}):
             yield {
-                key: digest
-                for key, digest in found.items()
-                if self.has_blob(digest) and not await layers.looks_changed(digest)
+                key: (diff_id, blob)
+                for key, (diff_id, blob) in found.items()
+                if self.has_blob(blob) and not await layers.looks_changed(diff_id)
             }
 
     @asynccontextmanager
@@ -394,7 +399,7 @@ class LocalImages:
 
     async def write_decompressed(self, archive: AsyncIterable[bytes], file: Path) -> None:
         """Write an archive to a file, decompressed."""
-        await DecompressingWriter.write_archive(file, archive, self.max_archive_bytes)
+        await write_decompressed(archive, file, self.max_archive_bytes)
 
     async def _write_catalog(self, catalog: Catalog, *, frees: bool = False) -> None:
         """Save a new catalog to disk and make it current. The caller holds the lock."""

@@ -164,6 +164,12 @@ def check_layers(document: ImageDocument, count: int) -> tuple[str, ...]:
     return diff_ids
 
 
+def new_layer(diff_id: str, blob: str, size: int) -> Descriptor:
+    """Describe the blob of a layer that Shoal has written: plain, or else gzip."""
+    kind = DOCKER_LAYER if blob == diff_id else f"{DOCKER_LAYER}.gzip"
+    return Descriptor(digest=blob, size=size, media_type=kind)
+
+
 def compose_manifest(config: Descriptor, layers: Sequence[Descriptor]) -> bytes:
     """Build a manifest for a new image or one from an old `docker save` archive."""
     manifest = Manifest(

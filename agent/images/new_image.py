@@ -5,29 +5,27 @@ result is added to the store like any other image.
 """
 
 import asyncio
-from collections.abc import AsyncIterable, Mapping, Sequence
+from collections.abc import AsyncIterable, Iterable, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
-from agent.images.blobs import digest_of_file
 from agent.images.image import PART_OF_STEP, Image, ImageConfig
+from agent.images.layer_archives import NewLayer, copy_layer, read_chunks, write_layer
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import with_one_format
 from agent.images.platforms import Platform
 from agent.images.store import ImageStore
-from agent.images.written_files import LayerFiles, WrittenFiles, move_files
+from agent.images.written_files import WrittenFiles, move_files
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument
 
 _INHERITED_KEYS = ("architecture", "os", "variant", "os.version", "os.features")
-_EMPTY_TAR = bytes(1024)
 
 
 class Draft(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,22 +56,6 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     is_cache: bool = False
 
 
-class NewLayer(msgspec.Struct, frozen=True, kw_only=True):
-    """A layer for a new image.
-
-    Attributes:
-        digest: that of its uncompressed archive.
-        archive: None if the store has it, and keeps it meanwhile.
-        files: its files, if they need no unpacking.
-        recipe: by which later builds can find it.
-    """
-
-    digest: str
-    archive: Path | None = None
-    files: LayerFiles | None = None
-    recipe: str = ""
-
-
 class ImageMaker:
     """Creates images in a store."""
 
@@ -92,60 +74,89 @@ class ImageMaker:
             raise InvalidArgument("operating system is not supported", field="platform")
         return platform
 
+    async def compresses(self, draft: Draft) -> bool:
+        """Whether an image's new layers are gzipped.
+
+        A manager before 0.6 decompresses the steps that it takes from another one. Its image
+        would get another digest, and a deploy of an unchanged project would restart tasks.
+        """
+        return draft.step is None or await self._store.other_hosts.managers_keep_gzip()
+
     async def make(
         self,
         draft: Draft,
-        *archives: AsyncIterable[bytes] | None,
+        archive: AsyncIterable[bytes] | None,
+        *,
         written: WrittenFiles | None = None,
     ) -> Image:
-        """Create an image with a new layer for each archive, and add it to the store.
+        """Create an image, with a new layer if there is an archive, and add it to the store.
 
-        `written` are the files that the only archive is packed from; they may be moved away.
+        `written` are the files that the archive is packed from; they may be moved away.
         """
+        if archive is None:
+            return await self._add(draft, ())
+        limit, compresses = self._store.max_archive_bytes, await self.compresses(draft)
         async with self._store.temporary_directory() as work:
-            layers = []
-            for number, archive in enumerate(each for each in archives if each is not None):
-                file, files = work / f"{number}.tar", None
-                await self._store.write_decompressed(archive, file)
-                if not file.stat().st_size:  # treat no data as an empty archive
-                    file.write_bytes(_EMPTY_TAR)
-                digest = await asyncio.to_thread(_digest_of, file)
-                if written is not None:
-                    moving = asyncio.to_thread(move_files, written, work / "files")
-                    files = await uninterrupted(moving)
-                layers.append(NewLayer(digest=digest, archive=file, files=files))
-            return await self.make_from(draft, layers)
+            layer = await write_layer(archive, work / "layer", limit, is_compressed=compresses)
+            if written is not None:
+                moving = asyncio.to_thread(move_files, written, work / "files")
+                layer = msgspec.structs.replace(layer, files=await uninterrupted(moving))
+            return await self.make_from(draft, [layer])
+
+    async def remake(self, draft: Draft, blobs: Iterable[AsyncIterable[bytes]]) -> Image:
+        """Create a cached step's image from its blobs, with its original digest."""
+        async with self._store.temporary_directory() as work:
+            layers = [
+                await copy_layer(blob, work / str(number), self._store.max_archive_bytes)
+                for number, blob in enumerate(blobs)
+            ]
+            return await self._add(draft, layers)
 
     async def make_while_receiving(self, draft: Draft, archive: AsyncIterable[bytes]) -> Image:
-        """Like `make`, but unpack the archive as it arrives. It is a plain or gzipped tar."""
+        """Like `make`, but unpack the archive as it arrives, and store it as a plain tar."""
         async with self._store.temporary_directory() as work:
             file = work / "layer.tar"
             write = partial(self._store.write_decompressed, archive, file)
             digest, files = await self._store.unpack_arriving(file, write, work / "files")
-            return await self.make_from(
-                draft, [NewLayer(digest=digest, archive=file, files=files)]
-            )
+            layer = NewLayer(diff_id=digest, blob=digest, archive=file, files=files)
+            return await self._add(draft, [layer])
 
     async def make_from(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
         """Create an image with these new layers, lowest first, and add it to the store."""
+        return await self._add(draft, [await self._as_stored(layer) for layer in layers])
+
+    async def _as_stored(self, layer: NewLayer) -> NewLayer:
+        """Return the layer as a plain tar, if an image has it in that form.
+
+        So an image that is made again keeps its digest, and its lost blob is replaced.
+        """
+        is_new_gzip = layer.blob != layer.diff_id
+        if not (layer.archive and is_new_gzip and self._store.lists_blob(layer.diff_id)):
+            return layer
+        file = layer.archive.with_suffix(".plain")
+        await self._store.write_decompressed(read_chunks(layer.archive), file)
+        return msgspec.structs.replace(layer, blob=layer.diff_id, archive=file)
+
+    async def _add(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
         blobs = [
-            Descriptor(
-                digest=layer.digest,
-                size=(layer.archive or self._store.blob_path(layer.digest)).stat().st_size,
-                media_type=documents.DOCKER_LAYER,
+            documents.new_layer(
+                layer.diff_id,
+                layer.blob,
+                (layer.archive or self._store.blob_path(layer.blob)).stat().st_size,
             )
             for layer in layers
         ]
-        staged = {layer.digest: layer.archive for layer in layers if layer.archive}
         incoming = msgspec.structs.replace(
-            self._incoming_image(draft, blobs, staged),
-            written={layer.digest: layer.files for layer in layers if layer.files},
-            recipes={layer.digest: layer.recipe for layer in layers if layer.recipe},
+            self._incoming_image(draft, blobs, [layer.diff_id for layer in layers]),
+            staged={layer.blob: layer.archive for layer in layers if layer.archive},
+            written={layer.diff_id: layer.files for layer in layers if layer.files},
+            recipes={layer.diff_id: layer.recipe for layer in layers if layer.recipe},
+            gzipped={layer.diff_id: layer.blob for layer in layers if layer.archive},
         )
         return await self._store.add(incoming)
 
     def _incoming_image(
-        self, draft: Draft, blobs: list[Descriptor], files: Mapping[str, Path]
+        self, draft: Draft, blobs: list[Descriptor], diff_ids: list[str]
     ) -> IncomingImage:
         base_layers: tuple[Descriptor, ...] = ()
         base_config: dict[str, Any] = msgspec.to_builtins(draft.platform)
@@ -154,7 +165,7 @@ class ImageMaker:
             base_layers, base_config = manifest.layers, msgspec.json.decode(content)
         now = draft.created or self._clock.now().isoformat().replace("+00:00", "Z")
         config = msgspec.json.encode(
-            compose_config(draft, base_config, [blob.digest for blob in blobs], now),
+            compose_config(draft, base_config, diff_ids, now),
             order="sorted",
         )
         digest = documents.digest_of(config)
@@ -167,7 +178,7 @@ class ImageMaker:
             manifest=msgspec.json.decode(body, type=Manifest),
             config=config,
             documents={documents.digest_of(body): body, digest: config},
-            staged=files,
+            staged={},
             tags=(draft.tag,) if draft.tag else (),
             parent=draft.base,
             is_step=draft.step is not None,
@@ -235,8 +246,3 @@ def image_config(config: ContainerConfig) -> dict[str, Any]:
         for k, v in fields.items()
         if k in image_keys and (v or (k == "Cmd" and v is not None))
     }
-
-
-def _digest_of(file: Path) -> str:
-    with file.open("rb") as content:
-        return digest_of_file(content)

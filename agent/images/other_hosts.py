@@ -62,6 +62,10 @@ class ClusterImages(Protocol):
         """Whether all hosts can fetch images from peers; earlier versions cannot."""
         ...
 
+    async def managers_keep_gzip(self) -> bool:
+        """Whether every manager that may take this host's build steps keeps their blobs."""
+        ...
+
     async def built_steps(self) -> Sequence[BuiltStep]:
         """Return the build caches of the other reachable managers; empty on a worker."""
         ...
@@ -123,6 +127,11 @@ class OtherHosts:
         """Whether every other host can get an image that only this one has."""
         cluster = self.find_cluster()
         return cluster is not None and await cluster.are_shared()
+
+    async def managers_keep_gzip(self) -> bool:
+        """Whether every manager that may take this host's build steps keeps their blobs."""
+        cluster = self.find_cluster()
+        return cluster is None or await cluster.managers_keep_gzip()
 
     async def built_steps(self) -> Sequence[BuiltStep]:
         """Return the build caches of the other managers; empty on a worker."""

@@ -12,6 +12,8 @@ from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from agent.disk.layer_writer import GZIP_MAGIC
+from agent.images.decompression import peek
 from agent.images.image import Image
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
@@ -22,8 +24,6 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.apps.project_binds import CONTENT_ROOT, is_upload_name
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument, ResourceExhausted
-
-_GZIP = b"\x1f\x8b"
 
 
 async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes]) -> str:
@@ -91,10 +91,7 @@ def _has_content_root(layer: Path) -> bool:
 async def _with_header(archive: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
     """Yield the archive, prefixed with the header that marks it as plain files."""
     header = tarfile.TarInfo.create_pax_global_header({PROJECT_FILES_HEADER: "1"})
-    chunks, start = aiter(archive), b""
-    while len(start) < len(_GZIP) and (chunk := await anext(chunks, None)) is not None:
-        start += chunk
-    yield gzip.compress(header) if start.startswith(_GZIP) else header
-    yield start
+    head, chunks = await peek(archive)
+    yield gzip.compress(header) if head.startswith(GZIP_MAGIC) else header
     async for chunk in chunks:
         yield chunk

@@ -1,8 +1,8 @@
 """Pushes images of the store to registries: `docker push`.
 
-Layers of builds and of loaded archives are stored uncompressed, and compressed with gzip for
-the push. Blobs are hard-linked into a working directory, so that an image may be removed while
-it is pushed.
+Layers that are stored uncompressed, such as those of loaded archives, are compressed with gzip
+for the push. Blobs are hard-linked into a working directory, so that an image may be removed
+while it is pushed.
 """
 
 import asyncio

@@ -11,6 +11,7 @@ from agent.images import manifest as documents
 from agent.images.archive_writer import ImageArchive, ImageContent, SelectedImage
 from agent.images.catalog import ImageRecord
 from agent.images.image import Image
+from agent.images.layer_archives import read_chunks, write_layer
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import ManifestFormat, reformat
 from agent.images.push import compress, link_blobs
@@ -40,9 +41,12 @@ async def packed_image(
     await asyncio.to_thread(link_blobs, store, image.manifest_digest, manifest, work)
     await store.require_whole((layer.digest for layer in manifest.layers), work)
     layers = {}
-    for layer in manifest.layers if is_compressed else ():
-        if layer.digest not in layers and layer.media_type.endswith(".tar"):
+    for layer in {layer.digest: layer for layer in manifest.layers}.values():
+        is_plain = layer.media_type.endswith(".tar")
+        if is_compressed and is_plain:
             layers[layer.digest] = await compress(layer, work)
+        elif not (is_compressed or is_plain or layer.urls):
+            layers[layer.digest] = await _decompress(layer, work, store.max_archive_bytes)
     content = reformat(
         await asyncio.to_thread((work / image.manifest_digest[7:]).read_bytes),
         wanted,
@@ -57,6 +61,16 @@ async def packed_image(
             digest=digest, size=len(content), media_type=documents.media_type_of(content)
         ),
     )
+
+
+async def _decompress(layer: Descriptor, work: Path, limit: int) -> Descriptor:
+    """Decompress a layer in the directory `work`."""
+    file, chunks = work / "plain", read_chunks(work / layer.digest[7:])
+    plain = await write_layer(chunks, file, limit, is_compressed=False)
+    size = file.stat().st_size
+    await asyncio.to_thread(file.rename, work / plain.blob[7:])
+    kind = layer.media_type.rpartition(".tar")[0] + ".tar"
+    return Descriptor(digest=plain.blob, size=size, media_type=kind)
 
 
 @asynccontextmanager

@@ -19,6 +19,7 @@ from agent.disk.state_files import StateFiles
 from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import read_archive
+from agent.images.disk_usage import DiskUsage
 from agent.images.downloads import Downloads
 from agent.images.from_records import (
     LoadResult,
@@ -61,6 +62,12 @@ class ImageStore(LocalImages):
         self.trust = ImageTrust(self._settings.policy, self._blobs, self._find_usable)
         self.puller = Puller(self.registries, self._downloads, self._blobs, self.trust)
         self.other_hosts = OtherHosts(find_cluster)
+
+    async def disk_usage(self) -> DiskUsage:
+        """Measure all images but those of plugins, also those that only a container keeps."""
+        every = ((record, self._images[key]) for key, record in self._catalog.records.items())
+        images = [(record, image) for record, image in every if not image.is_plugin]
+        return await asyncio.to_thread(self._content.disk_usage, images)
 
     @asynccontextmanager
     async def saved_archive(

@@ -58,6 +58,10 @@ def move_files(files: WrittenFiles, target: Path) -> LayerFiles | None:
         if error.errno != errno.EXDEV:
             raise
         return None
+    for path in (path for path, status in found.items() if _is_whiteout(status)):
+        # Overlay links them to a file in its work directory, whose removal would change them.
+        os.unlink(f"{target}{path}")
+        os.mknod(f"{target}{path}", stat.S_IFCHR, os.makedev(0, 0))
     for path, status in found.items():
         seconds = files.packed_time(status.st_mtime_ns)
         is_set = status.st_atime_ns == status.st_mtime_ns == seconds * 10**9
@@ -65,6 +69,10 @@ def move_files(files: WrittenFiles, target: Path) -> LayerFiles | None:
             os.utime(f"{target}{path}", (seconds, seconds), follow_symlinks=False)
     sizes = {st.st_ino: st.st_size for st in found.values() if stat.S_ISREG(st.st_mode)}
     return LayerFiles(directory=target, size=sum(sizes.values()), members=len(found))
+
+
+def _is_whiteout(status: os.stat_result) -> bool:
+    return stat.S_ISCHR(status.st_mode) and status.st_rdev == 0
 
 
 def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
@@ -75,7 +83,7 @@ def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
             path = f"{directory}/{name}"
             status = found[path] = os.lstat(f"{root}{path}")
             if (
-                stat.S_IFMT(status.st_mode) not in _USUAL_KINDS
+                not (stat.S_IFMT(status.st_mode) in _USUAL_KINDS or _is_whiteout(status))
                 or name.startswith(WHITEOUT)
                 or len(path) > USUAL_PATH_LENGTH
                 or set(os.listxattr(f"{root}{path}", follow_symlinks=False)) - _USUAL_ATTRIBUTES

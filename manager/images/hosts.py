@@ -128,6 +128,12 @@ class ImageHosts:
         """Whether every live node supports pulling images from other nodes."""
         return not nodes_without_image_sharing(self._view)
 
+    def managers_keep_gzip(self) -> bool:
+        """Whether no manager decompresses the build steps that it takes from another one."""
+        return all(
+            has_capability(self._view, n, Capability.GZIP_STEPS) for n in self.managers()
+        )
+
     def keepers(self) -> list[Node]:
         """Return nodes that can store image copies: managers, then workers if needed."""
         able = [

@@ -216,7 +216,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def CheckSharing(
         self, request: images_pb2.CheckSharingRequest, context: Any
     ) -> images_pb2.CheckSharingResponse:
-        return images_pb2.CheckSharingResponse(by_all=self._hosts.share_images())
+        return images_pb2.CheckSharingResponse(
+            by_all=self._hosts.share_images(),
+            managers_keep_gzip=self._hosts.managers_keep_gzip(),
+        )
 
     @override
     async def ListBuiltSteps(

@@ -57,6 +57,7 @@ class Capability(Enum):
     DOCKERENV = "0.6", "the label shoal.dockerenv"
     VOLUME_FILES = "0.6", "a copy without a running task"
     LAN_ROUTES = "0.6", "the default route of a macvlan or ipvlan network"
+    GZIP_STEPS = "0.6", "sharing compressed build steps"
     VOLUME_OPTIONS = "0.6", "changing the options of a volume"
 
     def __init__(self, since: str, wording: str) -> None:

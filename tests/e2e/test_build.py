@@ -1,6 +1,5 @@
 """Tests for `docker build` with the stock CLI on one host."""
 
-import json
 import os
 import subprocess
 from pathlib import Path
@@ -70,12 +69,14 @@ def test_intermediate_images_are_not_counted_in_disk_usage(
     host: Cluster, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo some > /text\nCMD true\n")
+    before = host.call("m1", "/system/df")["LayersSize"]
     host.docker("m1", "build", "-t", "stepped:1", str(tmp_path))
     shown = set(host.docker("m1", "images", "-q", "--no-trunc").split())
     counted = host.docker("m1", "system", "df", "--format", "{{.Type}}={{.TotalCount}}")
     assert f"Images={len(shown)}" in counted.splitlines()
-    every = json.loads(host.docker("m1", "system", "df", "-v", "--format", "json"))["Images"]
-    assert {row["Repository"]: row["UniqueSize"] for row in every}["stepped"] == "5B"
+    usage = host.call("m1", "/system/df")
+    [row] = [row for row in usage["Images"] if row["RepoTags"] == ["stepped:1"]]
+    assert 5 < row["Size"] - row["SharedSize"] == usage["LayersSize"] - before < 10_000
     host.docker("m1", "rmi", "stepped:1")
 
 

@@ -53,7 +53,8 @@ def test_failing_task_gets_its_layer_from_another_node(cluster, build):
     try:
         await_logs(cluster, "fragile", ["right"])
         zeroed(text := images_of(cluster, "m1") / "layers" / layer / "text")
-        zeroed(images_of(cluster, "m1") / "blobs/sha256" / layer)
+        [record] = text.parents[1].glob(f"{layer}.gzip-*")
+        zeroed(images_of(cluster, "m1") / "blobs/sha256" / record.name[-64:])
         cluster.docker("m1", "kill", *cluster.containers_on("m1", "fragile"))
         await_logs(cluster, "fragile", ["right", "right"])
         assert text.read_text().startswith("right")

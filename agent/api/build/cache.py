@@ -1,7 +1,4 @@
-"""Handles `/build/prune`, and describes the build cache for `/system/df`.
-
-Intermediate images are pruned here too, but `/system/df` counts them as images.
-"""
+"""Handles `/build/prune`, and describes the build cache for `/system/df`."""
 
 from datetime import datetime, timedelta
 from typing import Any

@@ -174,8 +174,8 @@ class ImageHandlers:
             raise Conflict("a prune operation is already running")
         removed: list[tuple[str, str]] = []
         async with self._pruning:  # a second prune is refused meanwhile
-            images = self._store.list()
-            for image in images:
+            before = await self._store.disk_usage()
+            for image in self._store.list():
                 is_step = not image.names and self._store.has_children(image)
                 if is_step or (only_dangling and image.repo_tags):
                     continue
@@ -184,12 +184,8 @@ class ImageHandlers:
                 if chosen.matches(image.config.labels or {}, _made_at(image)):
                     removed += await self._removal.remove_unused(image)
         await self._store.puller.remove_unfinished()
-        sizes = {
-            layer: size
-            for image in images
-            for layer, size in zip(image.layers, image.layer_sizes, strict=True)
-        }
-        freed = sum(sizes.get(name, 0) for action, name in removed if action == "Deleted")
+        gone = {name for action, name in removed if action == "Deleted"}
+        freed = before.freed(gone, await self._store.disk_usage())
         self._engine.events.publish("image", "prune", "", {"reclaimed": str(freed)})
         deleted = [{action: name} for action, name in removed]
         return call.json({"ImagesDeleted": deleted or None, "SpaceReclaimed": freed})

@@ -17,7 +17,13 @@ from shoal.model.errors import Unavailable
 _log = structlog.get_logger(__name__)
 
 READER_HEADER = "Shoal-Reader"
-_RESPONSE_HEADERS = ("Content-Length", "Content-Range", "Content-Type", "Docker-Content-Digest")
+_RESPONSE_HEADERS = (
+    "Content-Encoding",
+    "Content-Length",
+    "Content-Range",
+    "Content-Type",
+    "Docker-Content-Digest",
+)
 
 
 async def relay(
@@ -25,8 +31,9 @@ async def relay(
 ) -> web.StreamResponse:
     """Proxy the `reader` node's request to the node that holds the image."""
     headers = {READER_HEADER: reader}
-    if "Range" in request.headers:
-        headers["Range"] = request.headers["Range"]
+    for name in ("Range", "Accept-Encoding"):
+        if name in request.headers:
+            headers[name] = request.headers[name]
     forwarded = Request(method=request.method, path=path, headers=headers)
     response = web.StreamResponse()
     try:

@@ -18,6 +18,7 @@ from agent.images.blobs import LostBlob
 from agent.images.image import Origin
 from agent.images.name_guard import is_loaded_by_admin
 from agent.images.read_access import ReadAccess, Reader
+from agent.images.registry.content_encoding import GZIP, encoded
 from agent.images.registry.endpoints import HOLDER_HEADER
 from agent.images.shared_pulls import complete_file
 from agent.images.sharing import is_part_of, origin_of, required_digest, whole_digest
@@ -189,7 +190,14 @@ class ImageSharingHandlers:
         if begin >= end and size:
             return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"})
         response = web.StreamResponse(headers=headers)
-        response.content_length = end - begin
+        is_whole = end - begin == size and call.request.method != "HEAD"
+        # Nodes ask for it only for plain layers; other clients list several encodings.
+        if is_whole and call.request.headers.get("Accept-Encoding") == GZIP:
+            response.headers["Content-Encoding"] = GZIP
+            body = encoded(chunks(begin, end))
+        else:
+            response.content_length = end - begin
+            body = chunks(begin, end)
         if end - begin < size:
             response.set_status(206)
             response.headers["Content-Range"] = f"bytes {begin}-{end - 1}/{size}"
@@ -198,7 +206,7 @@ class ImageSharingHandlers:
             return response
         try:
             with bulk_transfer():
-                async for chunk in chunks(begin, end):
+                async for chunk in body:
                     await response.write(chunk)
         except (Unavailable, LostBlob) as error:
             _log.info("layer transfer to a peer aborted", reason=str(error))

@@ -36,9 +36,10 @@ class BuildCacheUsage:
     async def usage(self, filters: Sequence[str] = ()) -> list[CacheUsage]:
         """Return the records that match the filters."""
         found = await self._caches.usage()
-        for image in _unneeded_steps(self._images.list()):
+        disk = await self._images.disk_usage()
+        for image_id, size in (await asyncio.to_thread(disk.unneeded_steps)).items():
             try:
-                found.append(await self._describe(image))
+                found.append(await self._describe(self._images.find(image_id), size))
             except (NotFound, FileNotFoundError):
                 continue  # removed meanwhile
         return await asyncio.to_thread(
@@ -57,21 +58,16 @@ class BuildCacheUsage:
             removed += gone
         return removed
 
-    async def _describe(self, image: Image) -> CacheUsage:
+    async def _describe(self, image: Image, size: int) -> CacheUsage:
         """Return a step's cache record, dated by blob mtime because of SOURCE_DATE_EPOCH."""
         made_at = self._clock.now()
         with contextlib.suppress(NotFound):  # its configuration was found damaged
             status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
             made_at = datetime.fromtimestamp(status.st_mtime, UTC)
-        below = (
-            len(self._images.find(image.parent, also_damaged=True).layers)
-            if image.parent
-            else 0
-        )
         return CacheUsage(
             id=image.id[_ID],
             description="".join(entry.created_by or "" for entry in image.history[-1:]),
-            size=sum(image.layer_sizes[below:]),
+            size=size,
             created_at=made_at,
             last_used_at=made_at,
             usage_count=1,
@@ -94,13 +90,3 @@ class BuildCacheUsage:
 
 def _is_listed(image: Image) -> bool:
     return not image.is_cache or bool(image.names)
-
-
-def _unneeded_steps(images: Sequence[Image]) -> list[Image]:
-    """Return the intermediate images that no image in `docker images` depends on."""
-    left = {image.id: image for image in images}
-    needed = [image.id for image in images if _is_listed(image)]
-    while needed:
-        if (image := left.pop(needed.pop(), None)) is not None:
-            needed += (image.parent, *image.stages)
-    return list(left.values())

@@ -8,12 +8,12 @@ from agent.build.builder.remote_cache import CachedImage
 from agent.images import manifest as documents
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, is_same
+from agent.images.registry.content_encoding import decoded
 from agent.images.registry.errors import RegistryError, pull_error
 from agent.images.registry.repository import Repository
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.image_reference import Reference
 
-_CHUNK = 1 << 18
 _MAX_IMAGES = 200
 _BUILDKIT_CACHE = "application/vnd.buildkit.cacheconfig.v0"
 _BUILDKIT_INLINE_CACHE = b'"moby.buildkit.cache.v0":'
@@ -55,8 +55,8 @@ class RepositorySource:
     async def layer(self, layer: Descriptor) -> AsyncIterator[bytes]:
         found = hashlib.sha256()
         try:
-            async with self._repository.blob(layer.digest) as response:
-                async for chunk in response.content.iter_chunked(_CHUNK):
+            async with self._repository.blob(layer) as response:
+                async for chunk in decoded(response):
                     found.update(chunk)
                     yield chunk
         except RegistryError as error:

@@ -14,7 +14,7 @@ from agent.build.builder import http_sources
 from agent.build.builder.git_context import check_out, parse_repository
 from agent.build.builder.source_reader import Origin
 from agent.engine.files import chroot, copy_program
-from agent.images.archive_reader import DecompressingWriter
+from agent.images.decompression import write_decompressed
 from agent.images.image import Image
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import open_in_thread
@@ -95,7 +95,7 @@ async def receive(archive: AsyncIterable[bytes], directory: Path, dockerfile: st
 async def receive_files(archive: AsyncIterable[bytes], root: Path) -> None:
     """Unpack an archive, plain or compressed, into a new directory."""
     packed = root.with_name(f"{root.name}.tar")
-    await DecompressingWriter.write_archive(packed, archive, _MAX_SIZE)
+    await write_decompressed(archive, packed, _MAX_SIZE)
     await asyncio.to_thread(_add_end_marker, packed)
     await asyncio.to_thread(root.mkdir, mode=0o700)
     with await open_in_thread(lambda: packed.open("rb")) as source:

@@ -17,7 +17,8 @@ from agent.build.builder import copy_program, layer_split
 from agent.build.builder.copy_plan import Copy, Member, plan_copy
 from agent.engine.files import chroot
 from agent.images.image import Image
-from agent.images.new_image import Draft, ImageMaker, NewLayer
+from agent.images.layer_archives import NewLayer
+from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.images.written_files import USUAL_PATH_LENGTH, LayerFiles
 from agent.runtime.oci.rootfs import open_inside
@@ -39,7 +40,7 @@ _Job = tuple[str, str, Sequence[Member]]
 
 
 class _Outcome(chroot.Outcome):
-    digests: tuple[str, ...] = ()
+    digests: tuple[tuple[str, str], ...] = ()
 
 
 class CopyLayers:
@@ -79,13 +80,19 @@ class CopyLayers:
             return {_recipe(layer): layer for layer in layers if layer}
 
         planned = await uninterrupted(asyncio.to_thread(plan))
+        compresses = await self._maker.compresses(draft)
         async with (
             self._images.layers_of_recipes(planned if self._reuses else ()) as stored,
             self._images.temporary_directory() as work,
         ):
-            missing = {key: members for key, members in planned.items() if key not in stored}
-            layers = await _write_layers(work, copy, missing) if missing else {}
-            layers |= {key: NewLayer(digest=digest) for key, digest in stored.items()}
+            layers = {
+                key: NewLayer(diff_id=diff_id, blob=blob)
+                for key, (diff_id, blob) in stored.items()
+                if compresses or blob == diff_id
+            }
+            missing = {key: members for key, members in planned.items() if key not in layers}
+            if missing:
+                layers |= await _write_layers(work, copy, missing, compresses=compresses)
             return await self._maker.make_from(draft, [layers[key] for key in planned])
 
 
@@ -101,16 +108,23 @@ def _recipe(members: Sequence[Member]) -> str:
 
 
 async def _write_layers(
-    work: Path, copy: Copy, layers: dict[str, Sequence[Member]]
+    work: Path, copy: Copy, layers: dict[str, Sequence[Member]], *, compresses: bool
 ) -> dict[str, NewLayer]:
     """Write the archive and the files of each layer, which are named by their recipes."""
     files = await asyncio.to_thread(
         lambda: {key: _files_of(work / key, members) for key, members in layers.items()}
     )
-    jobs = [(key if files[key] else "", f"{key}.tar", layers[key]) for key in layers]
+    suffix = copy_program.GZIP_SUFFIX if compresses else ".tar"
+    jobs = [(key if files[key] else "", key + suffix, layers[key]) for key in layers]
     return {
-        key: NewLayer(digest=digest, archive=work / f"{key}.tar", files=files[key], recipe=key)
-        for key, digest in zip(layers, await _run(work, copy, jobs), strict=True)
+        key: NewLayer(
+            diff_id=diff_id,
+            blob=blob,
+            archive=work / (key + suffix),
+            files=files[key],
+            recipe=key,
+        )
+        for key, (diff_id, blob) in zip(layers, await _run(work, copy, jobs), strict=True)
     }
 
 
@@ -122,8 +136,8 @@ def _files_of(directory: Path, members: Sequence[Member]) -> LayerFiles | None:
     return LayerFiles(directory=directory, size=size, members=len(members))
 
 
-async def _run(root: Path, copy: Copy, jobs: Sequence[_Job]) -> tuple[str, ...]:
-    """Run `copy_program`, and return the digest of each job's archive."""
+async def _run(root: Path, copy: Copy, jobs: Sequence[_Job]) -> tuple[tuple[str, str], ...]:
+    """Run `copy_program`, and return the diff id and the digest of each job's archive."""
     with ExitStack() as stack:
         order = stack.enter_context(os.fdopen(os.memfd_create("order"), "w+b"))
         items: dict[int, int] = {}

@@ -8,13 +8,12 @@ it writes to, and imports everything first, so that it never loads code from an 
 
 The order, in the format of `marshal`, is a descriptor for each item number and a list of jobs.
 A job is a directory, an archive (either may be empty), and the fields of `Member` for each
-member. The last line on stderr is a JSON object: `{"digests": [...]}` of the archives, or an
+member. The last line on stderr is a JSON object: `{"digests": [[DIFF_ID, BLOB], ...]}`, or an
 error as `{"error": CLASS_IN_SHOAL_MODEL_ERRORS, "message": ...}`.
 """
 
 import contextlib
 import errno
-import hashlib
 import json
 import marshal
 import os
@@ -26,8 +25,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from agent.disk.confinement import confine
+from agent.disk.layer_writer import LayerWriter
 from agent.disk.tar_headers import plain_file_header
 
+GZIP_SUFFIX: Final = ".tgz"
+"""An archive whose name ends like this is compressed."""
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -87,9 +89,8 @@ class Archive:
 
     def __init__(self, path: str) -> None:
         self._file = _create(path, 0o600)
-        self._digest = hashlib.sha256()
-        self._waiting = bytearray()
-        self._written = 0
+        self._writer = LayerWriter(self._file, is_compressed=path.endswith(GZIP_SUFFIX))
+        self.write = self._writer.write
 
     def add_header(self, member: Member) -> None:
         path, mode, uid, gid, modified, size, content, _, _, attributes, link = member
@@ -104,28 +105,16 @@ class Archive:
             header = info.tobuf(tarfile.PAX_FORMAT)
         self.write(self._padding(tarfile.BLOCKSIZE) + header)
 
-    def write(self, data: bytes) -> None:
-        self._waiting += data
-        if len(self._waiting) >= _CHUNK:
-            self._flush()
-
-    def finish(self) -> str:
-        """End the archive, and return its digest."""
+    def finish(self) -> tuple[str, str]:
+        """End the archive, and return its diff id and the digest of its file."""
         self.write(self._padding(tarfile.BLOCKSIZE) + bytes(2 * tarfile.BLOCKSIZE))
         self.write(self._padding(tarfile.RECORDSIZE))
-        self._flush()
-        os.ftruncate(self._file, self._written)
+        self._writer.finish()
         os.close(self._file)
-        return f"sha256:{self._digest.hexdigest()}"
+        return self._writer.diff_id, self._writer.blob
 
     def _padding(self, block: int) -> bytes:
-        return bytes(-(self._written + len(self._waiting)) % block)
-
-    def _flush(self) -> None:
-        self._digest.update(self._waiting)
-        _write_at(self._file, self._waiting, self._written)
-        self._written += len(self._waiting)
-        self._waiting.clear()
+        return bytes(-self._writer.size % block)
 
 
 class Writer:
@@ -201,7 +190,7 @@ def _chunks(source: int, member: Member, *, skips_holes: bool) -> Iterator[tuple
         at += len(chunk)
 
 
-def _write_at(file: int, data: bytes | bytearray, at: int) -> int:
+def _write_at(file: int, data: bytes, at: int) -> int:
     """Write data, but leave a hole for many zeros at its end. Return where the writing ends."""
     if data.endswith(_PAGE_OF_ZEROS):
         data = b"" if data == _ZEROS else data.rstrip(b"\0")
@@ -242,8 +231,10 @@ def _set_attributes(file: int | str, member: Member) -> None:
     os.utime(file, (member.modified, member.modified))
 
 
-def _run_job(sources: Sources, directory: str, file: str, members: Sequence[Any]) -> str:
-    """Write members; return the digest of their archive, if there is one."""
+def _run_job(
+    sources: Sources, directory: str, file: str, members: Sequence[Any]
+) -> tuple[str, str]:
+    """Write members; return the digests of their archive, if there is one."""
     archive = Archive(file) if file else None
     if directory:
         os.makedirs(directory, 0o755, exist_ok=True)
@@ -251,7 +242,7 @@ def _run_job(sources: Sources, directory: str, file: str, members: Sequence[Any]
     for fields in members:
         writer.add(Member._make(fields))
     writer.finish()
-    return archive.finish() if archive is not None else ""
+    return archive.finish() if archive is not None else ("", "")
 
 
 def _failure_of(error: OSError | ValueError) -> dict[str, str]:

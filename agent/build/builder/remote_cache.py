@@ -4,22 +4,19 @@ An image's history has the cache keys of its steps, so an image is the cache of 
 matching step's image is recreated from its layers and history entries.
 """
 
-import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
-from pathlib import Path
 
 import msgspec
 import structlog
 
 from agent.images.image import HistoryEntry, Image, ImageDocument, next_step
+from agent.images.layer_archives import read_chunks
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
-from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
-_CHUNK = 1 << 20
 
 
 class CachedImage(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,13 +53,6 @@ class RemoteCache:
             except ClusterError as error:  # a cache failure must not fail the build
                 _log.warning("cached layer not available", reason=str(error))
         return None
-
-
-async def read_chunks(file: Path) -> AsyncIterator[bytes]:
-    """Yield the chunks of a local layer."""
-    with await open_in_thread(lambda: file.open("rb")) as content:
-        while chunk := await asyncio.to_thread(content.read, _CHUNK):
-            yield chunk
 
 
 async def read_stored(images: ImageStore, layer: Descriptor) -> AsyncIterator[bytes]:
@@ -105,7 +95,7 @@ async def remake_step(
         author=entry.author or "",
         comment=entry.comment or "",
     )
-    return await maker.make(draft, *map(read, layers[first : first + _count_layers(step)]))
+    return await maker.remake(draft, map(read, layers[first : first + _count_layers(step)]))
 
 
 def _count_layers(step: Sequence[HistoryEntry]) -> int:

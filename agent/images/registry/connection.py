@@ -20,6 +20,7 @@ import structlog
 from yarl import URL
 
 from agent.images.registry import tokens
+from agent.images.registry.content_encoding import GZIP
 from agent.images.registry.endpoints import (
     HOLDER_HEADER,
     Endpoint,
@@ -65,6 +66,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         body: returns the body; called again if the request has to be repeated.
         is_spread: load-balance this request, round-robin, across the nodes that have the image.
         finds_image: a node that responds has the image, and is asked first from then on.
+        accepts_gzip: a node may compress the response; see `content_encoding`.
     """
 
     method: str = "GET"
@@ -73,6 +75,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     body: Callable[[], Any] | None = None
     is_spread: bool = False
     finds_image: bool = False
+    accepts_gzip: bool = False
 
 
 class Connection:
@@ -276,6 +279,8 @@ class Connection:
         async def attempt(authorization: str) -> aiohttp.ClientResponse:
             header = {"Authorization": authorization} if authorization else {}
             headers = {**request.headers, **header}
+            if request.accepts_gzip and endpoint.peer_tls is not None:
+                headers["Accept-Encoding"] = GZIP
             if endpoint.holder:
                 headers[HOLDER_HEADER] = endpoint.holder
             return await send(request.method, url, headers=headers, body=request.body)

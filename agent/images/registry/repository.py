@@ -156,14 +156,20 @@ class Repository:
 
     @asynccontextmanager
     async def blob(
-        self, digest: str, offset: int = 0, urls: Sequence[str] = ()
+        self, layer: documents.Descriptor, offset: int = 0, urls: Sequence[str] = ()
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Request a blob from `offset`. Status 200 instead of 206 means the whole blob.
 
         `urls` are fallback sources for a foreign layer, which the registry may not store.
+        Read the response with `content_encoding.decoded`.
         """
         headers = {"Range": f"bytes={offset}-"} if offset else {}
-        request = Request(path=f"{self._path}/blobs/{digest}", headers=headers, is_spread=True)
+        request = Request(
+            path=f"{self._path}/blobs/{layer.digest}",
+            headers=headers,
+            is_spread=True,
+            accepts_gzip=layer.media_type.endswith(".tar"),
+        )
         async with AsyncExitStack() as stack:
             try:
                 response = await stack.enter_async_context(self._connection.ask(request))

@@ -19,9 +19,10 @@ from agent.build.builder.cache import BuildCache
 from agent.build.builder.copy_layers import CopyLayers
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.mounted_image import mount_layers
-from agent.build.builder.remote_cache import CachedImage, RemoteCache, read_chunks
+from agent.build.builder.remote_cache import CachedImage, RemoteCache
 from agent.images.from_records import is_next_step
 from agent.images.image import Image
+from agent.images.layer_archives import read_chunks
 from agent.images.manifest import parse_config
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
@@ -76,10 +77,14 @@ class Host:
         async with mount_layers(self.directory / "view", layers) as mounted:
             return describe(mounted.root)
 
+    def blobs(self, image: Image) -> list[Path]:
+        manifest, _ = self.store.manifest_and_config(image.id)
+        return [self.store.blob_path(layer.digest) for layer in manifest.layers]
+
     def names_in_layers(self, image: Image) -> list[str]:
         names = []
-        for digest in image.layers:
-            with tarfile.open(self.store.blob_path(digest)) as archive:
+        for blob in self.blobs(image):
+            with tarfile.open(blob) as archive:
                 names += [member.name for member in archive if not member.isdir()]
         return names
 
@@ -153,8 +158,8 @@ async def test_large_copy_has_the_files_of_its_source_here_and_elsewhere(
     names = host.names_in_layers(image)
     assert len(names) == len(set(names))
     other = Host(tmp_path, await opened(tmp_path / "other"))
-    archives = (read_chunks(host.store.blob_path(digest)) for digest in image.layers)
-    unpacked = await other.maker.make(step(None, "COPY"), *archives)
+    archives = map(read_chunks, host.blobs(image))
+    unpacked = await other.maker.remake(step(None, "COPY"), archives)
     assert (unpacked.layers, unpacked.layer_sizes) == (image.layers, image.layer_sizes)
     assert await other.files(unpacked) == describe(large)
 
@@ -212,7 +217,7 @@ async def test_layers_and_recipes_go_with_their_last_image(host: Host, large: Pa
     second = await host.copy(None, large)
     await host.store.remove(first.id)
     directory = host.directory / "store" / "layers"
-    assert len(os.listdir(directory)) == 3 * len(second.layers)
+    assert len(os.listdir(directory)) == 4 * len(second.layers)
     await host.store.remove(second.id)
     assert not os.listdir(directory)
     assert (await host.copy(None, large)).layers == second.layers
@@ -295,8 +300,8 @@ async def test_large_copy_with_an_owner_keeps_parents_and_capabilities(
     (large / "src/6/60").chmod(0o4755)
     image = await host.copy(base, large, to="/home", owner=(3_000_000, 9), is_buildkit=True)
     other = Host(tmp_path, await opened(tmp_path / "other"))
-    archives = (read_chunks(host.store.blob_path(digest)) for digest in image.layers)
-    found = await other.files(await other.maker.make(step(None, "COPY"), *archives))
+    archives = map(read_chunks, host.blobs(image))
+    found = await other.files(await other.maker.remake(step(None, "COPY"), archives))
     assert found == await host.files(image)
     for name, before in (await host.files(base)).items():
         assert found[name][:3] == before[:3]
@@ -338,3 +343,20 @@ async def test_later_sources_replace_earlier_ones_and_the_image(
     assert (found["real"][3], found["real/d"][3]) == (_NOW, _TIME)
     with pytest.raises(InvalidArgument, match="cannot replace the directory 'd' by a file"):
         await host.copy(base, tmp_path / "context", "1", is_buildkit=True)
+
+
+async def test_layers_are_plain_while_a_manager_would_decompress_them(
+    host: Host, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root = write(tmp_path / "files", {"a": "a"})
+    gzipped = await host.copy(None, root)
+    assert host.blobs(gzipped)[0].name != gzipped.layers[0][7:]
+
+    async def refuses() -> bool:
+        return False
+
+    monkeypatch.setattr(host.store.other_hosts, "managers_keep_gzip", refuses)
+    plain = await host.copy(None, root)
+    assert host.blobs(plain)[0].name == plain.layers[0][7:]
+    monkeypatch.undo()
+    assert (host.blobs(await host.copy(None, root)), host.written) == (host.blobs(plain), 0)

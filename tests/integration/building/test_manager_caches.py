@@ -20,6 +20,7 @@ from shoal.common.pki.certificates import Role
 from shoal.model.built_steps import BuiltStep
 from tests.integration.agent.cluster import Lab
 from tests.integration.building.test_cache import content, step
+from tests.integration.images.test_compressed_layers import blob_of
 from tests.integration.images.test_sharing import peer, tls
 from tests.integration.images.test_store import opened
 from tests.loopback import free_port
@@ -101,8 +102,7 @@ async def test_most_recently_built_result_wins(managers: Managers) -> None:
 
 async def test_step_with_damaged_layer_is_not_used(managers: Managers) -> None:
     own, newer = await run(managers.mine, "a"), await run(managers.theirs, "b")
-    other_layer = managers.mine.blob_path(own.layers[0]).read_bytes()
-    managers.theirs.blob_path(newer.layers[0]).write_bytes(other_layer + bytes(512))
+    blob_of(managers.theirs, newer).write_bytes(blob_of(managers.mine, own).read_bytes())
     assert await found(managers.cache()) == own.manifest_digest
 
 

@@ -166,6 +166,8 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
     (context / "b.txt").chmod(0o4751)
     os.utime(context / "b.txt", (500.5, 500.5))
     await copy(image, copy_items(context, ".", "/there/"), (7, 8))
+    for deleted in ("there/old", "out"):
+        (image.root / deleted).unlink()
     async with image.layer(latest=600) as layer:
         assert layer is not None
         archive = b"".join([chunk async for chunk in layer])
@@ -182,6 +184,8 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
             for path, s in found.items()
             if not stat.S_ISCHR(s.st_mode)  # a whiteout has the time of its unpacking
         }
+        assert (found[Path("out")].st_mode, found[Path("out")].st_nlink) == (stat.S_IFCHR, 1)
+        assert not await store.verify(made.id)
         results.append((made.layer_sizes, set(found), facts))
     assert results[0] == results[1]
     assert (files.directory / "there").exists() is (name != "usual")

@@ -28,7 +28,7 @@ async def test_image_on_an_oci_base_has_only_oci_media_types(tmp_path: Path) -> 
     assert manifest.config.media_type == documents.OCI_CONFIG
     assert [layer.media_type for layer in manifest.layers] == [
         "application/vnd.oci.image.layer.v1.tar+gzip",
-        "application/vnd.oci.image.layer.v1.tar",
+        "application/vnd.oci.image.layer.v1.tar+gzip",
     ]
 
 

@@ -43,6 +43,7 @@ IMAGE_FILES = {
     "layer size": ImageFile(rf"images/layers/{_HEX}\.json", "start", is_rebuilt=True),
     "layer digests": ImageFile(rf"images/layers/{_HEX}\.digests", "use", is_rebuilt=True),
     "layer recipe": ImageFile(rf"images/layers/{_HEX}\.{_HEX}", "never", is_rebuilt=True),
+    "layer's gzip": ImageFile(rf"images/layers/{_HEX}\.gzip-{_HEX}", "never", is_rebuilt=True),
     "unpacked file": ImageFile(f"images/layers/{_HEX}/.+", "use", is_rebuilt=True),
     "unfinished work": ImageFile("images/tmp/.+", "never", is_rebuilt=True),
 }

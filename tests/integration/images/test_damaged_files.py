@@ -65,6 +65,7 @@ def file_of(host, kind):
         "layer size": layer.with_suffix(".json"),
         "layer digests": layer.with_suffix(".digests"),
         "layer recipe": layer.with_suffix(f".{RECIPE}"),
+        "layer's gzip": layer.with_suffix(f".gzip-{manifest.layers[1].digest[7:]}"),
         "unpacked file": layer / "etc/c",
         "unfinished work": host.images / "tmp/left",
     }[kind]

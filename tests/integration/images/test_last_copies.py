@@ -58,6 +58,9 @@ class Cluster:
     async def are_shared(self) -> bool:
         return True
 
+    async def managers_keep_gzip(self) -> bool:
+        return True
+
     async def built_steps(self) -> list[BuiltStep]:
         return []
 

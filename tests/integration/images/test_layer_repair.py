@@ -255,15 +255,17 @@ async def test_same_layer_of_a_build_and_cached_step_are_repaired(host):
     maker, draft = ImageMaker(host.store, SystemClock()), Draft(config=ContainerConfig())
     image, file = await maker.make(draft, pieces(BASE)), host.layer(BASE) / "etc/a"
     zeroed(file)
-    zeroed(host.blob(sha(BASE)))
+    blob = host.blob(host.store.manifest_and_config(image.id)[0].layers[0].digest)
+    whole = blob.read_bytes()
+    zeroed(blob)
     await maker.make(draft, pieces(BASE))
-    assert (file.read_bytes(), host.blob(sha(BASE)).read_bytes()) == (b"lower", BASE)
+    assert (file.read_bytes(), blob.read_bytes()) == (b"lower", whole)
 
     file.write_bytes(b"")
     assert await host.store.can_reuse(image, image.layers)
     assert file.read_bytes() == b"lower"
     file.write_bytes(b"")
-    zeroed(host.blob(sha(BASE)))
+    zeroed(blob)
     assert not await host.store.can_reuse(image, image.layers)
 
 

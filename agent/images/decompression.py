@@ -1,0 +1,160 @@
+"""Decompresses an archive while it arrives: gzip, bzip2, xz or zstd, within a size limit."""
+
+import asyncio
+import bz2
+import lzma
+import os
+import zlib
+from collections.abc import AsyncIterable, Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from agent.images import zstd
+from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.linux.process_memory import bulk_transfer
+from shoal.model.errors import InvalidArgument, ResourceExhausted
+
+_CHUNK = 1 << 20
+_HEAD = 6
+
+
+async def write_decompressed(archive: AsyncIterable[bytes], file: Path, limit: int) -> None:
+    """Write a whole archive, decompressed, to a file."""
+
+    def write(plain: bytes) -> None:
+        if plain != bytes(len(plain)):
+            target.write(plain)
+        else:  # leave a hole: some archives end in gigabytes of zeros
+            target.seek(len(plain), os.SEEK_CUR)
+
+    with await open_in_thread(lambda: file.open("wb")) as target:
+        await decompress(archive, write, limit, file.with_name(f"{file.name}.zst"))
+        await uninterrupted(asyncio.to_thread(target.truncate))
+
+
+async def decompress(
+    archive: AsyncIterable[bytes], write: Callable[[bytes], object], limit: int, spool: Path
+) -> None:
+    """Pass an archive's plain content to `write`, in threads. zstd goes through `spool`."""
+    head, chunks = await peek(archive)
+    if not zstd.is_zstd(head):
+        decompressor = _Decompressor(head, write, limit)
+        await write_in_threads(chunks, decompressor.write)
+        decompressor.check_end()
+        return
+    with await open_in_thread(lambda: spool.open("wb")) as packed:
+        await write_in_threads(chunks, _Decompressor(b"", packed.write, limit).write)
+    async with zstd.decompressed(spool) as plain:
+        await write_in_threads(zstd.chunks(plain), _Decompressor(b"", write, limit).write)
+    await asyncio.to_thread(spool.unlink)
+
+
+async def peek(archive: AsyncIterable[bytes]) -> tuple[bytes, AsyncIterable[bytes]]:
+    """Return enough of a stream's start to tell its compression, and the whole stream."""
+    chunks, head = aiter(archive), b""
+    while len(head) < _HEAD and (chunk := await anext(chunks, None)) is not None:
+        head += chunk
+
+    async def whole() -> AsyncIterable[bytes]:
+        yield head
+        async for chunk in chunks:
+            yield chunk
+
+    return head[:_HEAD], whole()
+
+
+async def write_in_threads(
+    chunks: AsyncIterable[bytes], write: Callable[[bytes], object]
+) -> None:
+    """Call `write` with batches of chunks: switching to a thread costs more than a write."""
+    buffered, size = list[bytes](), 0
+    with ExitStack() as stack:
+        is_large = False
+        async for chunk in chunks:
+            buffered.append(chunk)
+            size += len(chunk)
+            if size >= 2 * _CHUNK:
+                if not is_large:  # its end trims the heap, which small archives need not pay
+                    stack.enter_context(bulk_transfer())
+                    is_large = True
+                await uninterrupted(asyncio.to_thread(write, b"".join(buffered)))
+                buffered, size = [], 0
+    await uninterrupted(asyncio.to_thread(write, b"".join(buffered)))
+
+
+class _Decompressor:
+    """Decompresses a stream that starts with `head`. Blocking."""
+
+    def __init__(self, head: bytes, write: Callable[[bytes], object], limit: int) -> None:
+        self._write = write
+        self._left = limit
+        self._limit = limit
+        self._decoder = _decoder_for(head)
+
+    def check_end(self) -> None:
+        if self._decoder is not None and not self._decoder.eof:
+            raise InvalidArgument(
+                "the archive is truncated: its compressed stream is incomplete"
+            )
+
+    def write(self, chunk: bytes) -> None:
+        if self._decoder is None:
+            self._write_plain(chunk)
+            return
+        try:
+            while chunk:
+                chunk = self._decompress_chunk(chunk)
+        except (zlib.error, lzma.LZMAError, OSError, EOFError) as error:
+            if isinstance(error, OSError) and error.errno is not None:
+                raise
+            raise InvalidArgument(f"the archive's compression is broken: {error}") from error
+
+    def _decompress_chunk(self, chunk: bytes) -> bytes:
+        """Write one chunk of output, and return the rest of the input."""
+        if self._decoder.eof:
+            if not chunk.strip(b"\0"):
+                return b""
+            self._decoder = _decoder_for(chunk)
+            if self._decoder is None:
+                raise InvalidArgument("there is data after the end of the archive's stream")
+        self._write_plain(self._decoder.decompress(chunk, _CHUNK))
+        if isinstance(self._decoder, _Gzip):
+            return self._decoder.left
+        while not self._decoder.eof and not self._decoder.needs_input:
+            self._write_plain(self._decoder.decompress(b"", _CHUNK))
+        return bytes(self._decoder.unused_data) if self._decoder.eof else b""
+
+    def _write_plain(self, plain: bytes) -> None:
+        self._left -= len(plain)
+        if self._left < 0:
+            raise ResourceExhausted(f"the archive is larger than {self._limit} bytes")
+        self._write(plain)
+
+
+class _Gzip:
+    """Adapts zlib's decompressor to the bz2 and lzma interface; `left` is unread input."""
+
+    def __init__(self) -> None:
+        self._inner = zlib.decompressobj(wbits=31)
+
+    @property
+    def eof(self) -> bool:
+        return self._inner.eof
+
+    @property
+    def left(self) -> bytes:
+        return self._inner.unused_data if self.eof else self._inner.unconsumed_tail
+
+    def decompress(self, chunk: bytes, size: int) -> bytes:
+        return self._inner.decompress(chunk, size)
+
+
+def _decoder_for(head: bytes) -> Any:
+    if head.startswith(b"\x1f\x8b"):
+        return _Gzip()
+    if head.startswith(b"BZh"):
+        return bz2.BZ2Decompressor()
+    if head.startswith(b"\xfd7zXZ\x00"):
+        return lzma.LZMADecompressor(memlimit=1 << 28)
+    return None

@@ -1,0 +1,96 @@
+"""Built images keep their digests while 0.5.0, which writes plain layers, is replaced."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.backup_client import shoal
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
+from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import check_no_daemon_failed, restart_with
+from tests.upgrade.versions import TODAY, Version
+
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+
+DOCKERFILE = """
+FROM busybox
+COPY page /page
+RUN seq 1000000 1200000 >/numbers
+CMD ["sh", "-c", "trap exit TERM; sleep 9999 & wait"]
+"""
+WEB = {"build": ".", "deploy": {"placement": {"constraints": ["node.role==worker"]}}}
+
+
+@pytest.fixture
+def cluster(fifth: Version) -> Iterator[Cluster]:
+    with release_sandbox(fifth, 2, 1) as hosts:
+        hosts.load("busybox-latest")
+        yield hosts
+
+
+def switch(cluster: Cluster, host: str, version: Version) -> None:
+    restart_with(cluster, host, version)
+    cluster.shoal = (str(TODAY.shoal),)
+
+    def is_known_to(manager: str) -> bool:
+        nodes = (cluster.call(manager, "/shoal/v1/upgrade") or {}).get("nodes", ())
+        is_listed = (host, version.number) in [(n["hostname"], n["version"]) for n in nodes]
+        return is_listed and all(
+            cluster.node_state(manager, h) == "Ready" for h in cluster.hosts
+        )
+
+    eventually(lambda: [is_known_to("m1"), is_known_to("m2")], all, 60)
+
+
+def image_of(cluster: Cluster) -> str:
+    spec = cluster.call("m1", "/services/shop_web")["Spec"]
+    return spec["TaskTemplate"]["ContainerSpec"]["Image"]
+
+
+def gzipped(cluster: Cluster, host: str) -> list[bool]:
+    """Return whether the layers of COPY and RUN are gzip on a host."""
+    blobs = cluster.run_directory(host).with_name("state") / "images/blobs/sha256"
+    manifest = json.loads((blobs / image_of(cluster)[-64:]).read_text())
+    assert all((blobs / layer["digest"][7:]).exists() for layer in manifest["layers"])
+    return [layer["mediaType"].endswith("gzip") for layer in manifest["layers"][-2:]]
+
+
+def test_unchanged_deploy_restarts_nothing_before_and_after_layers_are_compressed(
+    cluster: Cluster, fifth: Version, tmp_path: Path
+) -> None:
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE)
+    (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": WEB}}))
+
+    def deploy(host: str, page: str = "") -> None:
+        before = None if page else (image_of(cluster), cluster.containers())
+        if page:
+            (tmp_path / "page").write_text(page)
+        shoal(cluster, host, "deploy", "--no-canary", "--name=shop", "-f", str(file))
+        assert before in (None, (image_of(cluster), cluster.containers()))
+
+    deploy("m1", "1")
+    switch(cluster, "m1", TODAY)
+    deploy("m1")
+
+    deploy("m1", "2")
+    assert gzipped(cluster, "w1") == [False, False]  # m2 would decompress them
+    deploy("m2")
+
+    switch(cluster, "m2", TODAY)
+    deploy("m2")
+    deploy("m2", "3")
+    assert gzipped(cluster, "w1") == [True, True]  # on a worker of 0.5.0
+    deploy("m1")
+
+    switch(cluster, "m2", fifth)  # as after a failed upgrade
+    deploy("m2")
+    assert gzipped(cluster, "m2") == [True, True]
+    saved = tmp_path.with_name("saved.tar")
+    cluster.docker("m2", "save", "-o", str(saved), image_of(cluster))
+    cluster.docker("m2", "load", "-i", str(saved))
+    assert cluster.docker("m2", "run", "--rm", image_of(cluster), "cat", "/page") == "3"
+    assert "damaged" not in cluster.log("m2")
+    check_no_daemon_failed(cluster)
