@@ -7,13 +7,14 @@ output of `unpack` on other hosts, so anything unusual is left to `unpack`.
 import errno
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 import msgspec
 
 from agent.disk.layer_format import WHITEOUT
 from agent.disk.overlay_attributes import IMPURE, OPAQUE, ORIGIN
+from agent.disk.tree_removal import remove_path
 
 _USUAL_KINDS = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 # In a lower directory, overlay only honors the first of these, which the archive also has.
@@ -36,18 +37,21 @@ class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         unmount: unmounts the overlay.
         packed_time: converts a file's mtime in nanoseconds to its archive time in seconds.
+        paths: those that the archive has; None: all.
     """
 
     directory: Path
     unmount: Callable[[], None]
-    packed_time: Callable[[int], int]
+    packed_time: Callable[[int], float]
+    paths: Collection[str] | None = None
 
 
 def move_files(files: WrittenFiles, target: Path) -> LayerFiles | None:
     """Move the files into a new directory; return None if they need unpacking."""
     files.unmount()
-    found = _list_if_usual(files.directory)
-    if found is None:
+    left_out: list[str] = []
+    found = _list_if_usual(files.directory, files.paths, left_out)
+    if found is None or (files.paths is not None and len(found) != len(files.paths)):
         return None
     target.mkdir(mode=0o755)
     try:
@@ -58,6 +62,8 @@ def move_files(files: WrittenFiles, target: Path) -> LayerFiles | None:
         if error.errno != errno.EXDEV:
             raise
         return None
+    for path in left_out:
+        remove_path(Path(f"{target}{path}"))
     for path in (path for path, status in found.items() if _is_whiteout(status)):
         # Overlay links them to a file in its work directory, whose removal would change them.
         os.unlink(f"{target}{path}")
@@ -75,12 +81,18 @@ def _is_whiteout(status: os.stat_result) -> bool:
     return stat.S_ISCHR(status.st_mode) and status.st_rdev == 0
 
 
-def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
+def _list_if_usual(
+    root: Path, wanted: Collection[str] | None, left_out: list[str]
+) -> dict[str, os.stat_result] | None:
+    """List the `wanted` files, and add the topmost other ones to `left_out`."""
     found, waiting = {}, [""]
     while waiting:
         directory = waiting.pop()
         for name in os.listdir(f"{root}{directory}"):
             path = f"{directory}/{name}"
+            if wanted is not None and path not in wanted:
+                left_out.append(path)
+                continue
             status = found[path] = os.lstat(f"{root}{path}")
             if (
                 not (stat.S_IFMT(status.st_mode) in _USUAL_KINDS or _is_whiteout(status))

@@ -1,5 +1,6 @@
 """Tests for `docker build` with the stock CLI on one host."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -130,3 +131,35 @@ def test_agent_crash_during_build_leaves_no_containers(host: Cluster, tmp_path: 
         host.sandbox("kill", "m1", "agent")
     eventually(lambda: host.run("m1", "ps").returncode, lambda code: code == 0)
     assert host.docker("m1", "ps", "-aq") == ""
+
+
+def test_files_of_a_run_step_are_moved_and_equal_its_archive(
+    host: Cluster, tmp_path: Path
+) -> None:
+    script = (
+        "mkdir -m 2775 /d && echo a >/d/a && ln /d/a /d/b && ln -s a /d/c && chown 7:8 /d/a"
+        " && rm /bin/cat /bin/ls && chmod 4755 /d/a && stat -c %i /d/a >/inode"
+    )
+    (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN {script}\n")
+    host.docker("m1", "build", "-t", "moved:1", str(tmp_path))
+    [image] = json.loads(host.docker("m1", "inspect", "moved:1"))
+    layers = host.run_directory("m1").with_name("state") / "images/layers"
+    layer = layers / image["RootFS"]["Layers"][-1][7:]
+
+    def files() -> dict[Path, tuple[int, ...]]:
+        found = {path: path.lstat() for path in layer.rglob("*")}
+        return {
+            path: (s.st_mode, s.st_uid, s.st_gid, s.st_nlink, s.st_mtime_ns)
+            if not path.is_char_device()  # a whiteout has the time of its unpacking
+            else (s.st_mode, s.st_uid, s.st_gid)
+            for path, s in found.items()
+        }
+
+    assert int((layer / "inode").read_text()) == (layer / "d/a").stat().st_ino
+    moved, saved = files(), str(tmp_path / "saved.tar")
+    host.docker("m1", "save", "-o", saved, "moved:1")
+    host.docker("m1", "rmi", "moved:1")
+    assert not layer.exists()
+    host.docker("m1", "load", "-i", saved)
+    assert files() == moved
+    host.docker("m1", "rmi", "moved:1")

@@ -65,15 +65,10 @@ class MountedImage:
 
     def written_files(self, latest: int | None) -> WrittenFiles:
         """Return the layer's directory, so the image store can adopt its files."""
-
-        def packed_time(nanoseconds: int) -> int:
-            seconds = int(nanoseconds / 10**9)  # rounded like the float that tarfile reads
-            return seconds if latest is None else min(seconds, latest)
-
         return WrittenFiles(
             directory=self._directory / rootfs.UPPER,
             unmount=partial(rootfs.unmount, self._directory),
-            packed_time=packed_time,
+            packed_time=LayerTimes(latest=latest).packed,
         )
 
 

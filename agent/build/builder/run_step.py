@@ -15,6 +15,7 @@ from agent.engine.container import Container
 from agent.engine.container_create import Extras
 from agent.engine.engine import Engine
 from agent.engine.files.copy import LayerTimes
+from agent.images.written_files import WrittenFiles
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.background_work import KILLED_FIRST, OUT_OF_MEMORY, background_cgroup
@@ -168,14 +169,16 @@ class BuildContainers:
     @asynccontextmanager
     async def layer(
         self, container: Container, times: LayerTimes
-    ) -> AsyncIterator[AsyncIterator[bytes] | None]:
-        """Yield a command's changes as a layer archive, or None if there are none."""
-        found = await self._engine.container_files.changes(container)
+    ) -> AsyncIterator[tuple[AsyncIterator[bytes] | None, WrittenFiles | None]]:
+        """Yield a command's changes, if any, as a layer archive, and as files to move away."""
+        files = self._engine.container_files
+        found = await files.changes(container)
         if not found:
-            yield None
+            yield None, None
             return
-        async with self._engine.container_files.layer(container, found, times) as archive:
-            yield archive
+        written = None if self._keep_all else await files.written_files(container, found, times)
+        async with files.layer(container, found, times) as archive:
+            yield archive, written
 
     async def remove(self) -> None:
         """Remove the intermediate containers, and report each."""

@@ -220,8 +220,8 @@ class StageBuilder:
                     made,
                     options.network,
                 )
-        async with self._tools.containers.layer(container, times) as layer:
-            await self._make_image(draft, layer)
+        async with self._tools.containers.layer(container, times) as (layer, written):
+            await self._make_image(draft, layer, written)
 
     async def _copy_files_with_options(self, instruction: Instruction) -> None:
         """Run an ADD or COPY with BuildKit's semantics."""

@@ -10,6 +10,7 @@ import os
 import posixpath
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,7 @@ from agent.engine.container import Container
 from agent.engine.files import chroot, diff
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.images.store import ImageStore
+from agent.images.written_files import WrittenFiles
 from agent.runtime.oci import init_layer, rootfs
 from agent.task_delays import cancelled_at_stop, mount_deadline
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -60,6 +62,12 @@ class LayerTimes(msgspec.Struct, frozen=True, kw_only=True):
 
     latest: int | None = None
     exact_second: int | None = None
+
+    def packed(self, nanoseconds: int) -> float:
+        """Return the time that `copy_program` writes for a modification time."""
+        exact = nanoseconds // 10**9 + nanoseconds % 10**9 * 1e-9  # as `st_mtime` is rounded
+        seconds = exact if int(exact) == self.exact_second else int(exact)
+        return seconds if self.latest is None else min(seconds, self.latest)
 
 
 class _Outcome(chroot.Outcome):
@@ -129,6 +137,19 @@ class ContainerFiles:
         upper = container.directory / ROOT / rootfs.UPPER
         async with layer_of(upper, [path for _, path in changes], times) as archive:
             yield archive
+
+    async def written_files(
+        self, container: Container, changes: Sequence[tuple[int, str]], times: LayerTimes
+    ) -> WrittenFiles:
+        """Return the files of a `layer`, for an ended container that is about to be removed."""
+        async with container.lock:
+            await container.leftovers.settle()
+        return WrittenFiles(
+            directory=container.directory / ROOT / rootfs.UPPER,
+            unmount=partial(rootfs.unmount, container.directory / ROOT),
+            packed_time=times.packed,
+            paths={path for _, path in changes},
+        )
 
     async def unpack(
         self,
