@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 
 from typing_extensions import override
 
-from scripts.benchmarks.host import ROOT, Host, sandbox_name
+from scripts.benchmarks.host import ROOT, Host, sandbox_name, with_name
 from shoal.common.host.debian_archive import unpack_packages
 from shoal.model.errors import FailedPrecondition
 from tests.e2e.cluster import Cluster
@@ -40,6 +40,17 @@ class SwarmHost(Host):
     @override
     def monitors(self) -> dict[str, list[int]]:
         return {"shims": self._processes("containerd-shim")}
+
+    @override
+    def containers_named(self, program: str) -> list[int]:
+        """The API has the PIDs of dockerd's own namespace, so look at the shims' children."""
+        children = (
+            int(child)
+            for shim in self._processes("containerd-shim")
+            for file in Path(f"/proc/{shim}/task").glob("*/children")
+            for child in file.read_text().split()
+        )
+        return with_name(children, program)
 
     def _processes(self, name: str) -> list[int]:
         """Return the processes with this name in dockerd's own PID namespace."""

@@ -8,8 +8,8 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
@@ -97,6 +97,11 @@ class Host:
             raise SystemExit(f"shoal {command}: {output}")
         return output
 
+    def docker(self, *words: str) -> None:
+        """Run a `docker` command that must succeed. Its output goes to stderr."""
+        command = ["docker", "-H", f"unix://{self.socket}", *words]
+        subprocess.run(command, check=True, stdout=sys.stderr)
+
     def serves(self) -> bool:
         """Whether this host answers requests about the cluster."""
         try:
@@ -130,6 +135,10 @@ class Host:
         listed = self.ask("GET", "/containers/json")
         found = (self.ask("GET", f"/containers/{container['Id']}/json") for container in listed)
         return [int(container["State"]["Pid"]) for container in found]
+
+    def containers_named(self, program: str) -> list[int]:
+        """Return the first processes of the containers that run this program."""
+        return with_name(self.container_pids(), program)
 
     def pids(self) -> dict[str, int]:
         found: dict[str, int] = json.loads((self.run / "pids.json").read_text())
@@ -165,6 +174,16 @@ def wait_until(
     return time.monotonic() - began
 
 
+def with_name(pids: Iterable[int], program: str) -> list[int]:
+    """Return those of the processes that run this program."""
+    found = []
+    for pid in pids:
+        with suppress(FileNotFoundError, ProcessLookupError):  # the process has ended
+            if Path(f"/proc/{pid}/comm").read_text().strip() == program:
+                found.append(pid)
+    return found
+
+
 def conmon_pids(host: Host) -> list[int]:
     """Return the process ids of this host's conmons, found by their arguments."""
     mine, found = str(host.run.parent), []
@@ -183,9 +202,7 @@ def conmon_pids(host: Host) -> list[int]:
 def load_images(host: Host, images: Sequence[str]) -> None:
     """Load demo images, given by the names of their archives."""
     for image in images:
-        archive = ROOT / "build" / "images" / f"{image}.tar"
-        load = ["docker", "-H", f"unix://{host.socket}", "load", "-q"]
-        subprocess.run([*load, "-i", str(archive)], check=True, stdout=sys.stderr)
+        host.docker("load", "-q", "-i", str(ROOT / "build" / "images" / f"{image}.tar"))
 
 
 def sandbox_name() -> str:

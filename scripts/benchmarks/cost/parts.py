@@ -8,14 +8,16 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from scripts.benchmarks.comparison import Others
-from scripts.benchmarks.cost import backups, images, logs, probes, ssh
+from scripts.benchmarks.cost import backups, deploy, host, images, logs, probes, ssh
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
-    "backups": backups.measure,
     "images": images.measure,
+    "backups": backups.measure,
     "logs": logs.measure,
+    "deploy": deploy.measure,
     "ssh": ssh.measure,
     "probes": probes.measure,
+    "host": host.measure,
 }
 
 

@@ -1,0 +1,166 @@
+"""Measure an idle host with 20 apps, 50 containers, 3 health probes a second and HTTPS.
+
+Each app has a network, a database and a site with a domain. Shoal gets the apps by `shoal
+deploy`. Swarm gets the same files by `docker stack deploy`, and a service with the same Traefik
+binary, which reads their labels. All hosts are measured at once, after each site has answered.
+
+The figures are those of the daemons, the containers' monitors and Traefik: CPU in percent of a
+core, with their ended children (the runtime and the probes), and memory as PSS in MB.
+"""
+
+import asyncio
+import json
+import tarfile
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from scripts.benchmarks.comparison import RUNTIMES, Figures, Others, compared_hosts, summary
+from scripts.benchmarks.docker_engine import SwarmHost
+from scripts.benchmarks.host import ROOT, Host, wait_until
+from scripts.benchmarks.memory import resident_mb
+from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.services import runtime_label
+from scripts.benchmarks.visitor import visiting
+
+_APPS = [f"app{number}" for number in range(20)]
+_REPLICATED = _APPS[:10]
+_CONTAINERS = 2 * len(_APPS) + len(_REPLICATED)
+_PROBE_SECONDS = 10
+_SETTLE_SECONDS = 30.0
+_ROUND_SECONDS = 2 * _PROBE_SECONDS
+_PORT = 80
+_PROXY = "proxy"
+_TRAEFIK = {
+    "image": "traefik:bench",
+    "command": [
+        *("/traefik", "--providers.swarm", "--providers.swarm.exposedByDefault=false"),
+        *(f"--providers.swarm.network={_PROXY}", "--entryPoints.https.address=:443"),
+    ],
+    "ports": [{"target": 443, "published": 443, "mode": "host"}],
+    "volumes": [
+        "/run/docker.sock:/var/run/docker.sock",
+        *(f"{path}:{path}:ro" for path in ("/lib", "/lib64") if Path(path).exists()),
+    ],
+    "networks": [_PROXY],
+}
+_PROXY_NETWORK = {"networks": {_PROXY: {"external": True}}}
+
+
+def measure(others: Others, rounds: int) -> dict[str, Any]:
+    """Return the usage with each runtime of Shoal. Swarm always uses runc."""
+    found: dict[str, Any] = {"apps": len(_APPS), "containers": _CONTAINERS}
+    for runtime in RUNTIMES:
+        with compared_hosts(others, [runtime]) as hosts:
+            for host in hosts.values():
+                _start_apps(host, runtime)
+            time.sleep(_SETTLE_SECONDS)
+            results = [_round(hosts) for _ in range(rounds)]
+        found[runtime] = {
+            unit: summary(
+                [{name: result[name][unit] for name in hosts} for result in results], "sum"
+            )
+            for unit in ("percent", "mb")
+        }
+    return found
+
+
+def _start_apps(host: Host, runtime: str) -> None:
+    with TemporaryDirectory() as directory, ThreadPoolExecutor(5) as pool:
+        if isinstance(host, SwarmHost):
+            _start_traefik(host, Path(directory))
+        else:
+            asyncio.run(host.checked_shoal("ingress", "on", "--traefik", "host"))
+        list(pool.map(partial(_deploy, host, runtime, Path(directory)), _APPS))
+    for app in _APPS:
+        _wait_until_served(host, app)
+    if (containers := host.containers()) != _CONTAINERS + 1:
+        raise SystemExit(f"the host has {containers} containers, not {_CONTAINERS} and Traefik")
+
+
+def _deploy(host: Host, runtime: str, directory: Path, app: str) -> None:
+    labels = runtime_label(runtime)
+    web: dict[str, Any] = {
+        "image": "demo/web:1",
+        "healthcheck": {"test": "echo ok", "interval": f"{_PROBE_SECONDS}s"},
+        "deploy": {"replicas": _replicas(app), "labels": labels},
+    }
+    database = {
+        "image": "demo/sleep:1",
+        "volumes": ["data:/data"],
+        "deploy": {"labels": labels},
+    }
+    project = {"services": {"web": web, "db": database}, "volumes": {"data": {}}}
+    if isinstance(host, SwarmHost):
+        web["networks"] = ["default", _PROXY]
+        web["deploy"]["labels"] = {
+            "traefik.enable": "true",
+            f"traefik.http.routers.{app}.rule": f"Host(`{app}.test`)",
+            f"traefik.http.routers.{app}.tls": "true",
+            f"traefik.http.services.{app}.loadbalancer.server.port": str(_PORT),
+        }
+        _deploy_stack(host, directory, app, project | _PROXY_NETWORK)
+    else:
+        web["x-shoal-domain"] = f"{app}.test:{_PORT}"
+        (file := directory / f"{app}.yaml").write_text(json.dumps(project))
+        asyncio.run(host.checked_shoal("deploy", "--name", app, "-f", str(file)))
+
+
+def _replicas(app: str) -> int:
+    return 2 if app in _REPLICATED else 1
+
+
+def _start_traefik(host: Host, directory: Path) -> None:
+    with tarfile.open(directory / "traefik.tar", "w", dereference=True) as archive:
+        archive.add(ROOT / ".venv/tools/bin/traefik", "traefik")
+    host.docker("import", str(directory / "traefik.tar"), str(_TRAEFIK["image"]))
+    host.docker("network", "create", "--driver=overlay", _PROXY)
+    _deploy_stack(host, directory, _PROXY, {"services": {"traefik": _TRAEFIK}} | _PROXY_NETWORK)
+
+
+def _deploy_stack(host: Host, directory: Path, name: str, project: Mapping[str, Any]) -> None:
+    (file := directory / f"{name}.yaml").write_text(json.dumps({"version": "3.9", **project}))
+    host.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), name)
+
+
+def _wait_until_served(host: Host, app: str) -> None:
+    wait_until(lambda: host.running(f"{app}_web") == _replicas(app), f"{app} runs", pause=0.5)
+    wait_until(lambda: host.running(f"{app}_db") == 1, f"{app} has its database", pause=0.5)
+    with visiting(host.address, f"{app}.test") as visitor:
+        try:
+            wait_until(lambda: visitor.first_success_after(0) is not None, f"{app} is served")
+        except SystemExit as error:
+            raise SystemExit(f"{error} at {host.socket}: {visitor.summary()}") from None
+
+
+def _round(hosts: Mapping[str, Host]) -> dict[str, dict[str, Figures]]:
+    programs = {
+        name: host.programs() | {"traefik": host.containers_named("traefik")}
+        for name, host in hosts.items()
+    }
+    if lacking := [name for name in hosts if len(programs[name]["traefik"]) != 1]:
+        raise SystemExit(f"Traefik's process was not found on {lacking}")
+    before, began = {name: _seconds(programs[name]) for name in hosts}, time.monotonic()
+    time.sleep(_ROUND_SECONDS)
+    after, took = {name: _seconds(programs[name]) for name in hosts}, time.monotonic() - began
+    found = {}
+    for name in hosts:
+        percent = {p: 100 * (used - before[name][p]) / took for p, used in after[name].items()}
+        megabytes = {p: sum(map(resident_mb, pids)) for p, pids in programs[name].items()}
+        found[name] = {"percent": _with_sum(percent), "mb": _with_sum(megabytes)}
+    return found
+
+
+def _seconds(programs: Mapping[str, list[int]]) -> Figures:
+    return {
+        name: sum(processor_seconds(pid, children=True) for pid in pids)
+        for name, pids in programs.items()
+    }
+
+
+def _with_sum(parts: Figures) -> Figures:
+    return {"sum": sum(parts.values())} | parts
