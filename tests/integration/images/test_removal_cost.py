@@ -36,6 +36,10 @@ async def test_image_and_its_steps_go_in_one_write_without_reading_other_images(
     await store.keep_stages(result.id, [stage.id])
     store = await opened(tmp_path)
     writes, write = [], CatalogFile.write
+    blobs = {
+        image.id: [layer.digest for layer in store.manifest_and_config(image.id)[0].layers]
+        for image in store.list()
+    }
     monkeypatch.setattr(manifest, "parse_manifest", Mock(side_effect=AssertionError))
     monkeypatch.setattr(
         CatalogFile, "write", lambda *given, frees: writes.append(write(*given, frees=frees))
@@ -49,8 +53,9 @@ async def test_image_and_its_steps_go_in_one_write_without_reading_other_images(
     ]
     assert len(writes) == 1
     assert {image.id for image in store.list()} == {base.id, kept.id}
-    assert all(map(store.has_blob, kept.layers))
-    assert not any(map(store.has_blob, removed))
+    assert all(map(store.has_blob, blobs[kept.id]))
+    own = {*blobs[result.id], *blobs[stage.id]} - {*blobs[kept.id]}
+    assert not any(map(store.has_blob, {*removed, *own}))
 
 
 def test_manifests_of_thousands_of_images_are_read_only_once(
