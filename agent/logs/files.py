@@ -16,7 +16,7 @@ from typing import BinaryIO
 from msgspec import Struct
 
 from agent.logs.compressed import CompressedFile
-from agent.logs.lines import TIME_BYTES
+from agent.logs.lines import HEADER_BYTES, RECORD, TIME_BYTES, utc
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
 
 LOG = "log"
@@ -175,7 +175,8 @@ def _open_all(directory: Path) -> list[File]:
 def _open_next_after(directory: Path, known: File | None, *, has_current: bool) -> File | None:
     """Open the file after `known`, or the oldest file if rotation has deleted `known`.
 
-    Without a current file, a removal may have deleted `known` and left older files.
+    Without a current file, a removal may have deleted `known` and left older files; so only a
+    file that starts later counts.
     """
     try:
         files = _open_all(directory)
@@ -184,11 +185,19 @@ def _open_next_after(directory: Path, known: File | None, *, has_current: bool) 
     try:
         index = next((n for n, file in enumerate(files) if known and is_same(file, known)), -1)
         if index < 0 and known and not has_current:
-            return None
+            start = _first_time(known)
+            later = (n for n, file in enumerate(files) if start and _first_time(file) > start)
+            index = next(later, len(files)) - 1
         return files.pop(index + 1) if index + 1 < len(files) else None
     finally:
         for file in files:
             file.close()
+
+
+def _first_time(file: File) -> str:
+    """Return the time of the file's first record; "" if it starts with none."""
+    record = RECORD.match(b"\n" + file.read(0, HEADER_BYTES))
+    return utc(record["time"]) if record else ""
 
 
 @contextlib.contextmanager

@@ -6,9 +6,11 @@ A log with many small writes is polled instead; `Pace` decides when. Used by `re
 """
 
 import asyncio
+import errno
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from agent.logs.files import LOG
@@ -83,11 +85,21 @@ class LogWatch:
             self._file_watch.close()
             self._needs_file_watch.clear()
             with suppress(FileNotFoundError):
-                watch = self._watches.watch(self._path, inotify.MODIFY, self.changed)
-                self._file_watch.enter_context(watch)
+                self._watch_writes()
         else:
             await self.changed.wait()
         self.changed.clear()
+
+    def _watch_writes(self) -> None:
+        watch = partial(self._watches.watch, mask=inotify.MODIFY, changed=self.changed)
+        try:
+            self._file_watch.enter_context(watch(self._path))
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            # No watch is left; containers use them too. The directory has one already, but the
+            # kernel then reports each write until that watch ends.
+            self._file_watch.enter_context(watch(self._path.parent))
 
     async def pause(self, seconds: float) -> None:
         """Wait without being woken by writes."""

@@ -157,3 +157,23 @@ async def test_slow_follower_gets_each_line_once_if_container_exits_during_rotat
         ended.set()
         found += [line.data async for line in lines]
     assert found == [b"0\n", b"1\n", b"2\n"]
+
+
+@pytest.mark.parametrize(("max_files", "compress"), [(1, False), (3, False), (3, True)])
+async def test_follower_whose_file_was_deleted_gets_the_rest_if_container_exits_during_rotation(
+    tmp_path: Path, max_files: int, compress: bool
+) -> None:
+    rotating, ended = rotator(tmp_path, max_files=max_files, compress=compress), asyncio.Event()
+    write(tmp_path / "log", [out(0, "0")])
+    with LogReader(Inotify()) as logs:
+        lines = logs.lines(tmp_path, LogQuery(follow=True), ended)
+        await anext(lines)
+        for number in range(1, 5):
+            await rotating.rotate()
+            write(tmp_path / "log", [out(number, str(number))])
+            rotating.clean_up()
+        await rotating.rotate()  # conmon has exited, and opens no new file
+        ended.set()
+        found = [line.data.decode() async for line in lines]
+    assert found == await shown(tmp_path)
+    assert found[-1] == "4\n"

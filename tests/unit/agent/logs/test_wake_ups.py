@@ -1,6 +1,7 @@
 """A busy log is checked in batches, a silent one never, and neither hides a line."""
 
 import asyncio
+import errno
 import threading
 from collections.abc import Iterator
 from contextlib import aclosing
@@ -224,3 +225,24 @@ async def test_rotator_without_a_free_thread_watches_each_write(
     async with alongside(Rotator(tmp_path, tmp_path, policy, Inotify()).run()):
         await write_steadily(tmp_path, range(40))
         await until(lambda: is_watched(log))
+
+
+async def test_log_is_rotated_and_followed_after_others_have_used_up_the_watches(
+    tmp_path: Path, follower: Follower, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    policy, log, add = Rotation(max_size=10_000, max_files=2), tmp_path / "log", Inotify._add
+
+    def add_no_new_path(watches: Inotify, path: Path, watcher: Any) -> int:
+        if path != tmp_path:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return add(watches, path, watcher)
+
+    monkeypatch.setattr(Inotify, "_add", add_no_new_path)
+    rotator = Rotator(tmp_path, tmp_path, policy, Inotify())
+    async with alongside(rotator.run()), alongside(follower.run()):
+        for number in range(3):
+            write(log, [out(number, str(number))])
+            await follower.has(number + 1)
+        write(log, [out(3, "3".ljust(policy.max_size))])
+        await until((tmp_path / "log.1").exists)
+        await follower.has(4)
