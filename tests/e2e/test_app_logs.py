@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -128,6 +129,40 @@ def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> 
     assert "logged_sent" not in shoal(two, *command).stdout
     shoal(two, *command, "--reset")
     assert settings() == before
+
+
+@pytest.mark.release
+def test_follower_of_a_busy_task_gets_each_line_once_across_a_restart_of_its_agent(
+    two: Cluster, tmp_path: Path
+) -> None:
+    count = "i=0; until [ -e /stop ]; do echo $((i+=1)); usleep 3000; done; echo end; sleep 600"
+    two.docker("m1", "service", "create", "-d", "--no-resolve-image", "--init", "--name=busy",
+               "--constraint=node.hostname==w1", "--log-driver=json-file",
+               "--log-opt=max-size=20k", "--log-opt=max-file=99", "--log-opt=compress=true",
+               "busybox", "sh", "-c", count)  # fmt: skip
+    two.await_running("m1", "busy", 1)
+    docker, output = ["docker", "-H", two.hosts["m1"]["docker_host"]], tmp_path / "output"
+
+    def lines() -> list[str]:
+        return output.read_text().splitlines()
+
+    with (
+        output.open("w") as file,
+        subprocess.Popen(
+            [*docker, "service", "logs", "-f", "--raw", "busy"], stdout=file
+        ) as cli,
+    ):
+        try:
+            eventually(lambda: len(lines()) > 500)
+            two.kill_agent("w1")
+            written = len(two.docker("w1", "logs", container_of(two, "w1", "busy")).split())
+            eventually(lambda: len(lines()) > written + 500)
+            two.docker("w1", "exec", container_of(two, "w1", "busy"), "touch", "/stop")
+            found = eventually(lines, lambda found: found[-1] == "end")
+        finally:
+            cli.terminate()
+            two.docker("m1", "service", "rm", "busy")
+    assert found[:-1] == [str(number) for number in range(1, len(found))]
 
 
 @pytest.mark.release
