@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.cli.client.endpoint import SshEndpoint
-from shoal.cli.client.relay import Dial, RemoteConnection
+from shoal.cli.client.relay import CHUNK, Dial, RemoteConnection
 from shoal.cli.client.ssh import (
     OUTPUT_MARK,
     Finished,
@@ -24,6 +24,7 @@ from shoal.cli.client.ssh import (
 from shoal.cli.client.waiting import answer_within, reminding
 from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.client_request import Request, encode_head
+from shoal.common.engine_http.response_parser import parse_head
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _NO_SUCH_COMMAND = 127
@@ -102,18 +103,21 @@ class _Channels(TaskOwner):
                 return None
 
     async def _open(self) -> bytes:
-        """Add a ready channel if the host answers a ping. Return any other output's start."""
+        """Add a channel that stays open after a ping. Return the start of any other output."""
         printed = b""
         async with AsyncExitStack() as stack:
             process = await self._start(stack, may_log_in=False)
+            reader = process.reader
             process.writer.write(_PING)
-            with suppress(asyncio.IncompleteReadError, asyncio.LimitOverrunError, OSError):
-                printed = await process.reader.readexactly(len(_RESPONSE_START))
-                if printed == _RESPONSE_START:
-                    await process.reader.readuntil(b"\r\n\r\n")
+            with suppress(EOFError, asyncio.LimitOverrunError, OSError, ValueError):
+                start = await reader.readexactly(len(_RESPONSE_START))
+                if start != _RESPONSE_START:
+                    printed = start
+                elif parse_head(start + await reader.readuntil(b"\r\n\r\n")).keeps_connection:
                     closing = self._cleanup.push_async_exit(stack.pop_all())
                     self._ready.append(_Channel(process, closing))
                     return b""
+            await _finish(process)
         return printed
 
     async def _start(self, stack: AsyncExitStack, *, may_log_in: bool) -> RemoteProcess:
@@ -136,6 +140,15 @@ class _Channels(TaskOwner):
         finished = await self._login.log_in(self._command())
         output = finished.output.split(OUTPUT_MARK, 1)[-1]
         _check_finished(self._endpoint, finished._replace(output=output))
+
+
+async def _finish(process: RemoteProcess) -> None:
+    """Let a channel end by itself: until then it counts against sshd's `MaxSessions`."""
+    with suppress(OSError):  # it has ended
+        process.writer.write_eof()
+        while await process.reader.read(CHUNK):
+            continue
+    await process.wait()
 
 
 def _check_finished(endpoint: SshEndpoint, finished: Finished) -> None:

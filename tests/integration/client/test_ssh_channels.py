@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 
 import pytest
 from msgspec.structs import replace
@@ -104,11 +104,35 @@ async def test_channel_that_the_host_has_closed_is_not_used(url, router, tmp_pat
 
 
 @pytest.mark.release
+async def test_channel_is_not_kept_if_the_server_closes_after_each_response(url, tmp_path):
+    async def respond_once(reader, writer):
+        with closing(writer), suppress(asyncio.IncompleteReadError):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n")
+
+    async with (
+        await asyncio.start_unix_server(respond_once, tmp_path / "s"),
+        with_spares(f"{url}{tmp_path}/s", 0) as client,
+    ):
+        await client.send("POST", "/a")
+    assert logins(tmp_path) == 1
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("text", ["Hi", "Welcome to this host, which has many lines"])
 async def test_text_of_the_login_shell_is_skipped(url, tmp_path, text):
     (tmp_path / ".bashrc").write_text(f"echo {text}")
     async with with_spares(url, 1) as client:
         await hijack_at_once(client, 3)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("settings", ["MaxSessions 1"])
+async def test_text_of_the_login_shell_causes_no_second_login(url, tmp_path):
+    (tmp_path / ".bashrc").write_text("echo Welcome to this host")
+    async with with_spares(url, 0) as client:
+        await echo(client)
+    assert logins(tmp_path) == 1
 
 
 @pytest.mark.release
