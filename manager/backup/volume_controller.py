@@ -9,7 +9,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.backup.cluster.status import next_attempt_at
 from manager.backup.due import LONGEST_SLEEP
 from manager.backup.restore_tests import RestoreTests
 from manager.backup.take_over import paused_place
@@ -235,7 +234,7 @@ class VolumeBackups:
             return 0.0
         on_node = (v.key for v in self._backups.values() if v.node_id == volume.node_id)
         ages = [monotonic() - self._begun[key] for key in on_node]
-        ages.append((now - next_attempt_at(self._view, schedule.cluster, now)).total_seconds())
+        ages.append((now - schedule.cluster.due_at).total_seconds())
         return max((HEAD_START - age for age in ages if age >= 0), default=0.0)
 
     def _starting_with(

@@ -88,6 +88,11 @@ def _retained(history: Sequence[Snapshot], retention: Retention) -> Iterator[str
         yield from list(last.values())[:count]
 
 
+def has_shrunk(before: int, after: int) -> bool:
+    """Whether a volume of these sizes has lost more than half of its data."""
+    return 2 * after < before
+
+
 def _before_shrinking(history: Sequence[Snapshot], retention: Retention) -> list[str]:
     """Return the largest snapshots after which the volume lost more than half of its data.
 
@@ -97,7 +102,7 @@ def _before_shrinking(history: Sequence[Snapshot], retention: Retention) -> list
     found = [
         (before.size, before.id)
         for after, before in pairwise(history)
-        if before.size and after.size is not None and 2 * after.size < before.size
+        if before.size and after.size is not None and has_shrunk(before.size, after.size)
         if before.time > since
     ]
     return [snapshot_id for _, snapshot_id in nlargest(_KEPT_BEFORE_SHRINKING, found)]

@@ -119,7 +119,6 @@ class BackupJob:
                     if not is_saved:  # else the last leader was lost while it cleaned up
                         await self._back_up_or_make_room(repository, begun)
                         is_saved = True
-                        self._thinning.count_backup()
                     await self._verify(repository)
                     await self._thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
@@ -218,6 +217,7 @@ class BackupJob:
             is_retry=begun.failures > 0,
         )
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
+        self._thinning.count_backup(done.size)
         if done.doubts or doubt:
             self._thinning.require()
         if done.dump_error:
@@ -324,7 +324,9 @@ class BackupJob:
             self._thinning.require()
             return  # an old backup may be the only intact one
         prunes = is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now
-        if not prunes and not self._thinning.is_due(self._schedule, now):
+        if not (
+            prunes or self._has_other_volumes() or self._thinning.is_due(self._schedule, now)
+        ):
             return
         self._thinning.require()
         snapshots = await repository.snapshots()
@@ -332,10 +334,15 @@ class BackupJob:
         if old and (kept := await self._last_good_runs()):
             old = [snapshot for snapshot in old if snapshot.tags.get("run") not in kept]
         await repository.forget(with_other_files(old, snapshots, now))
-        self._thinning.succeed(self._schedule, now)
+        self._thinning.succeed(self._schedule, snapshots, now)
         if prunes:
             await repository.prune()
             await self._store(pruned_at=now)
+
+    def _has_other_volumes(self) -> bool:
+        """Then each backup thins: else a restore could take a dump, and much older files."""
+        volumes = volumes_of_app(self._tools.memory, self._volume.app)
+        return sum(map(self._schedule.backs_up, volumes)) > 1
 
     async def _last_good_runs(self) -> set[str]:
         """Return the last good backups of the app's other volumes, which stay whole."""

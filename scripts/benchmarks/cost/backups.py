@@ -1,7 +1,8 @@
 """Measure a scheduled backup of 20 apps on one host, each with an unchanged volume of 100 kB.
 
 A round has the backups of the cluster, the definitions and the volumes, to a directory. All
-versions run it in the same minute. It is not the one round of a day that verifies and prunes.
+versions run it in the same minute. It is not the one round of a day that verifies and prunes,
+and it lists no repository, as it would for an app with several volumes.
 restic chooses the cost of a key by the machine's load, so all versions get the same keys.
 
     cpu_seconds   of the daemons and all their children

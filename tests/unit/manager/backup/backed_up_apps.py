@@ -198,7 +198,8 @@ class Disks:
         content = SnapshotContent(format=DumpFormat.POSTGRES if is_dump else None)
         self._count += 1
         identity = f"{time.timestamp():.0f}-{self._count:06}"
-        snapshot = Snapshot(id=identity, time=time, tags={**tags, **content.tags()})
+        tags = {**tags, **content.tags()}
+        snapshot = Snapshot(id=identity, time=time, tags=tags, size=len(data))
         repository.saved[identity] = snapshot, data
         return SimpleNamespace(
             snapshot=identity,

@@ -2,10 +2,8 @@
 
 import asyncio
 import re
-from unittest.mock import patch
 
 from manager.apps.rollout.service_stops import stopping
-from manager.backup.volumes import thinning
 from manager.backup.volumes.status import backup_status
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreRequest
@@ -45,9 +43,8 @@ async def test_failed_dump_is_retried_but_files_are_saved_once_for_each_period(a
 
 @simulated
 async def test_restore_takes_newest_backup_and_names_last_good_one_that_retention_kept(apps):
-    with patch.object(thinning, "MOST_UNTHINNED", 0):  # also the files, after each backup
-        await break_dumps(apps, retention=Retention(hourly=1, daily=0, weekly=0, monthly=0))
-        await asyncio.sleep(4 * HOUR)
+    await break_dumps(apps, retention=Retention(hourly=1, daily=0, weekly=0, monthly=0))
+    await asyncio.sleep(4 * HOUR)
     backups = await apps.call(apps.handlers.list_scheduled)
     assert DENIED in backups[0].volumes[0].doubt
     good = next(backup for backup in backups if backup.volumes[0].method == "dump")

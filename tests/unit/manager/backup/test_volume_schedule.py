@@ -278,6 +278,34 @@ async def test_frequent_backups_are_thinned_together_and_by_the_same_rules(apps)
     assert (len(repository.saved), repository.listings) == (2, listings + 1)
 
 
+@simulated
+async def test_volumes_of_an_app_lose_the_same_backups(apps) -> None:
+    """Else a restore to a time would take rows, and files from before their uploads."""
+    labels = {"labels": {"shoal.backup.test": "false"}}
+    await apps.deploy(app_with("db", "files", deploy=labels))
+    await apps.schedule(cron="* * * * *", retention=Retention(hourly=0, daily=1))
+    await asyncio.sleep(3 * MINUTE)
+    await apps.back_up(volumes=("files",))
+    await asyncio.sleep(2 * MINUTE)
+    await apps.settle()
+    backups = await apps.call(apps.handlers.list_scheduled)
+    assert {len(backup.volumes) for backup in backups if backup.reason == "scheduled"} == {2}
+
+
+@simulated
+async def test_backup_from_before_a_gradual_loss_of_data_is_kept(apps) -> None:
+    await apps.deploy(UNTESTED)
+    await apps.schedule(cron="*/20 * * * *", retention=Retention(hourly=3, daily=1))
+    repository = apps.storage.repositories["shop_data"]
+    hour = next_time("@hourly", apps.now())
+    await asyncio.sleep((hour - apps.now()).total_seconds() - 21 * MINUTE)
+    for size in (100, 70, 45, 45, 45, 45, 45, 45):  # no backup has half of the one before
+        apps.write(shop_data="x" * size)
+        await asyncio.sleep(20 * MINUTE)
+    await apps.back_up()
+    assert "x" * 100 in repository.contents
+
+
 @pytest.mark.parametrize("cause", ["request", "retention", "leader", "pruning"])
 def test_thinning_does_not_wait_after(cause: str) -> None:
     run_virtually(thin_after(cause))
@@ -309,7 +337,8 @@ async def thin_after(cause: str) -> None:
 
 @simulated
 async def test_failed_thinning_is_reported_and_repeated_after_each_backup(apps) -> None:
-    await apps.deploy(app_with("data", "logs"))
+    await apps.deploy(app_with("data"))
+    await apps.deploy(app_with("logs"), "blog")
     await apps.schedule(cron="* * * * *")
     repository = apps.storage.repositories["shop_data"]
 
@@ -322,7 +351,7 @@ async def test_failed_thinning_is_reported_and_repeated_after_each_backup(apps) 
     await apps.settle()
     assert {v.volume: v.message for v in backup_status(apps.memory, apps.now()).volumes} == {
         "shop_data": "old backups were not deleted: the object is locked",
-        "shop_logs": "",
+        "blog_logs": "",
     }
 
 
@@ -357,3 +386,13 @@ async def test_scheduled_backup_waits_briefly_for_that_of_the_cluster(apps) -> N
     assert not apps.disks.running
     await asyncio.sleep(2)  # nothing takes the cluster's backup here
     assert apps.disks.running == ["shop_data"]
+
+
+@simulated
+async def test_slow_backup_of_the_cluster_delays_no_volume_after_the_clock_is_set_back(apps):
+    await apps.deploy(app_with("data"))
+    await apps.schedule(cron="* * * * *")
+    (schedule,), later = apps.memory.all_keyed(BackupSchedule), apps.now() + timedelta(days=1)
+    await apps.manager.write(Update(replace(schedule, updated_at=later, due_at=later)))
+    await asyncio.sleep(3 * MINUTE)  # nothing takes the cluster's backup here
+    assert len(apps.storage.repositories["shop_data"].saved) > 1
