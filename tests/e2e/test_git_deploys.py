@@ -173,28 +173,28 @@ def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
 
 @pytest.mark.release
 def test_push_keeps_out_an_image_that_was_rolled_back(site, tmp_path: Path) -> None:
-    wiki = GitApp(*site, "wiki")
-    with registry_on(wiki.cluster, "m1", tmp_path) as registry:
-        image = f"{registry}/wiki:latest"
-        publish = partial(publish_page, wiki, image, tmp_path / "image")
+    forum = GitApp(*site, "forum")
+    with registry_on(forum.cluster, "m1", tmp_path) as registry:
+        image = f"{registry}/forum:latest"
+        publish = partial(publish_page, forum, image, tmp_path / "image")
 
         def push(setting: str) -> None:
             web = {"image": image, "init": True, "environment": {"SETTING": setting}}
-            wiki.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
+            forum.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
 
         publish("good")
         push("1")
-        wiki.add()
+        forum.add()
         publish("bad")
-        wiki.shoal("update", "wiki")
-        wiki.shoal("rollback", "wiki")
+        forum.shoal("update", "forum")
+        forum.shoal("rollback", "forum")
         push("2")
-        assert "`shoal update wiki/web`" in wiki.sync()
-        assert wiki.page() == "good"
+        assert "`shoal update forum/web`" in forum.sync()
+        assert forum.page() == "good"
         publish("fixed")
         push("3")
-        wiki.sync()
-    assert wiki.page() == "fixed"
+        forum.sync()
+    assert forum.page() == "fixed"
 
 
 def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
