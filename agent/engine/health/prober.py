@@ -113,16 +113,21 @@ class Prober:
         """Probe until cancelled; call `report` with the health after each probe."""
         while True:
             pause = seconds_until_next(config, health, started, self._clock.now())
-            due = monotonic() + self._spread(pause, started)
-            if health.status == "healthy":
-                self._early = None
-            elif success := await self._probe_early(config, process, started, due):
-                health, self._early = add_early_success(health, success), None
-                report(health)
-            await asyncio.sleep(due - monotonic())
-            result = await self._probe(self._runtime, config, process)
-            health = add_result(config, health, started, result)
-            report(health)
+            now = monotonic()
+            turn, regular = now + self._spread(pause, started), now + pause
+            for due in (turn, regular):
+                if health.status == "healthy":
+                    self._early = None
+                elif success := await self._probe_early(config, process, started, due):
+                    health, self._early = add_early_success(health, success), None
+                    report(health)
+                await asyncio.sleep(due - monotonic())
+                result = await self._probe(self._runtime, config, process)
+                # A failure ahead of time does not count: the agent's start may be its cause.
+                if result.exit_code == 0 or due == regular:
+                    health = add_result(config, health, started, result)
+                    report(health)
+                    break
 
     def _spread(self, pause: float, started: datetime) -> float:
         if not self._is_newly_adopted:

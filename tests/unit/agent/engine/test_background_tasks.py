@@ -168,6 +168,18 @@ async def test_adopted_containers_take_turns_and_are_not_probed_later(tmp_path, 
     assert max(sum(0 <= other - at < 0.1 for other in moments) for at in moments) <= 36 / 4
 
 
+@pytest.mark.parametrize("owner", ["", "task"])
+async def test_taking_turns_makes_no_adopted_container_unhealthy_sooner(tmp_path, owner):
+    tasks = checked_host(tmp_path, Mock(probe=AsyncMock(return_value=(1, b""))))
+    containers = [checked_container(tmp_path, number, 3600, owner) for number in range(8)]
+    async with AsyncExitStack() as stack:
+        for container in containers:
+            await stack.enter_async_context(tasks.run_beside(container))
+        for seconds, status in ((59, "starting"), (2, "unhealthy")):
+            await asyncio.sleep(seconds)
+            assert {c.health and c.health.status for c in containers} == {status}
+
+
 @pytest.mark.parametrize("age", [0, 20])
 async def test_young_container_is_not_probed_before_its_interval(tmp_path, age):
     assert {own[0] for own in await probe_times(tmp_path, age, "")} == {30}
