@@ -6,6 +6,7 @@ import itertools
 import os
 import signal
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -197,3 +198,26 @@ async def test_cancelled_probe_leaves_no_process_or_file(runtime, running):
         await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) > 1)
     await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) == 1)
     assert not list((runtime._settings.root / "probes").iterdir())
+
+
+@pytest.mark.parametrize("call", ["pipe", "pidfd_open"])
+async def test_probe_without_descriptors_leaves_nothing(runtime, running, monkeypatch, call):
+    bundle, process = running
+    descriptors, pids = set(os.listdir("/proc/self/fd")), set(pidfd._children(os.getpid()))
+    with monkeypatch.context() as patch:
+        patch.setattr(os, call, Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+        with pytest.raises(OSError, match="Too many"):
+            await runtime.probe(bundle.id, process | {"args": ["sleep", "60"]}, 5)
+    await until(lambda: set(pidfd._children(os.getpid())) <= pids)
+    await until(lambda: runtime.pids(bundle.id), lambda pids: len(pids) == 1)
+    assert set(os.listdir("/proc/self/fd")) <= descriptors
+    assert not list((runtime._settings.root / "probes").iterdir())
+
+
+async def test_start_deletes_the_probe_files_of_a_crashed_agent(runtime):
+    probes = runtime._settings.root / "probes"
+    (probes / "of-0.5.0").mkdir(parents=True)
+    for name in ("of-0.5.0/process.json", "0123.json"):
+        (probes / name).write_text('{"env": ["PASSWORD=secret"]}')
+    async with OciRuntime(runtime._settings, SystemClock()):
+        assert not list(probes.glob("*"))

@@ -116,7 +116,7 @@ def resolve_user(rootfs: Path, wanted: str, extra: Iterable[str] = ()) -> User:
 def accounts_version(rootfs: str, now: datetime) -> list[tuple[int, ...]] | None:
     """Return a value that changes with the files that `resolve_user` reads; None if unknown.
 
-    It opens no file and follows no link, so the container cannot make it block.
+    It reads no file and follows no link. The container's own mounts are not visible here.
     """
     try:
         etc = os.open(f"{rootfs}/etc", os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)

@@ -102,6 +102,8 @@ class OciRuntime(TaskOwner):
     @override
     async def __aenter__(self) -> Self:
         self._programs.prepare()
+        # Those that a crash has left hold containers' secret variables.
+        shutil.rmtree(self._probe_files, ignore_errors=True)
         return await super().__aenter__()
 
     @override
