@@ -221,3 +221,11 @@ async def test_start_deletes_the_probe_files_of_a_crashed_agent(runtime):
         (probes / name).write_text('{"env": ["PASSWORD=secret"]}')
     async with OciRuntime(runtime._settings, SystemClock()):
         assert not list(probes.glob("*"))
+
+
+async def test_half_written_pid_file_of_runc_is_deleted(runtime, running, before_calls):
+    bundle, process = running
+    before_calls('touch "$(dirname "$5")/.$(basename "$5")"; kill -9 $$')
+    with pytest.raises(ProbeNotRun):
+        await runtime.probe(bundle.id, process, 5)
+    assert not list((runtime._settings.root / "probes").iterdir())

@@ -63,8 +63,9 @@ class _ExecFiles:
     def __init__(self, directory: Path, process: Mapping[str, Any]) -> None:
         self._directory = directory
         self._content = msgspec.json.encode(process)
-        name = f"{directory}/{os.urandom(8).hex()}"
-        self._process, self.pid = f"{name}.json", f"{name}.pid"
+        name = os.urandom(8).hex()
+        self._process, self.pid = f"{directory}/{name}.json", f"{directory}/{name}.pid"
+        self._unfinished_pid = f"{directory}/.{name}.pid"  # runc renames it, unless killed
 
     def __enter__(self) -> "_ExecFiles":
         try:
@@ -79,7 +80,7 @@ class _ExecFiles:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for file in (self._process, self.pid):
+        for file in (self._process, self._unfinished_pid, self.pid):
             with contextlib.suppress(OSError):  # a reboot empties the directory
                 os.unlink(file)
 
