@@ -2,7 +2,8 @@
 
 The result is one ordinary gzip member. Its blocks are compressed independently, so threads can
 share them, and data that does not shrink is only copied. The bytes depend on the archive alone,
-not on the number of threads or the sizes of the writes.
+not on the number of threads or the sizes of the writes. Content decides where a block ends, so
+a changed file leaves distant blocks as they were, and backups store them once.
 
 Imports no third-party library, because isolated programs use it.
 """
@@ -23,6 +24,8 @@ _LAST_BLOCK: Final = b"\x03\0"
 _LEVEL: Final = 2
 """As fast as level 1. Level 6 saves another tenth, and takes 2.5 times as long."""
 _BLOCK: Final = 1 << 20
+_MIN_BLOCK: Final = _BLOCK // 4
+_TAR_BLOCK: Final = 512
 _PIECE: Final = 1 << 17
 _ZEROS: Final = bytes(_PIECE)
 _SAMPLE_BYTES, _SAMPLE_STEP = 256, 1 << 14
@@ -51,6 +54,12 @@ def deflate_block(data: bytes) -> bytes:
 def gzip_trailer(checksum: int, size: int) -> bytes:
     """Return the end of a gzip member whose content has this CRC-32 and size."""
     return _LAST_BLOCK + struct.pack("<II", checksum, size & 0xFFFFFFFF)
+
+
+def _end_of_block(data: bytearray) -> int:
+    """Choose a place that is likely to be chosen again after earlier members have grown."""
+    places = range(_MIN_BLOCK, _BLOCK, _TAR_BLOCK)
+    return min(places, key=lambda at: zlib.crc32(data[at : at + _TAR_BLOCK]))
 
 
 def _level_for(data: bytes, start: int) -> int | None:
@@ -120,17 +129,17 @@ class LayerWriter:
         self.size += len(data)
         self._waiting += data
         while len(self._waiting) >= _BLOCK:
-            block = self._take_block()
             if not self._is_compressed:
-                self._append_plain(block)
+                self._append_plain(self._take_block(_BLOCK))
                 continue
+            block = self._take_block(_end_of_block(self._waiting))
             if len(self._running) >= self._threads:
                 self._append(self._running.popleft().result())
             self._running.append(_Compression(block))
             self._running[-1].start()
 
     def finish(self) -> None:
-        rest = self._take_block()
+        rest = self._take_block(len(self._waiting))
         self.diff_id = self.blob = f"sha256:{self._archive_hash.hexdigest()}"
         if not self._is_compressed:
             self._append_plain(rest)
@@ -142,10 +151,10 @@ class LayerWriter:
         self._append(end)
         self.blob = f"sha256:{self._file_hash.hexdigest()}"
 
-    def _take_block(self) -> bytes:
+    def _take_block(self, size: int) -> bytes:
         with memoryview(self._waiting) as waiting:
-            block = bytes(waiting[:_BLOCK])
-        del self._waiting[:_BLOCK]
+            block = bytes(waiting[:size])
+        del self._waiting[:size]
         self._archive_hash.update(block)
         if self._is_compressed:
             self._checksum = zlib.crc32(block, self._checksum)

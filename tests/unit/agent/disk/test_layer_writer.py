@@ -59,12 +59,23 @@ def test_noise_and_zeros_are_not_given_to_zlib(
         return deflate(data, level)
 
     monkeypatch.setattr(layer_writer, "_deflate", counted)
-    blob = written(tmp_path / "blob", NOISE + bytes(4 << 20))
-    assert sum(compressed) < 200_000
-    assert len(blob) < 1.01 * len(NOISE)
+    blob = written(tmp_path / "blob", 4 * NOISE + bytes(16 << 20))
+    assert sum(compressed) < 400_000  # the zeros once, and the pieces at their two ends
+    assert len(blob) < 1.01 * 4 * len(NOISE)
 
 
 def test_plain_blob_has_holes_for_zeros(tmp_path: Path) -> None:
     data = b"x" + bytes(4 << 20)
     assert written(tmp_path / "blob", data, is_compressed=False) == data
     assert (tmp_path / "blob").stat().st_blocks * 512 < 1 << 19
+
+
+@pytest.mark.parametrize("added", [512, 100 * 512])
+def test_longer_file_leaves_the_rest_of_the_blob_for_backups_to_deduplicate(
+    tmp_path: Path, added: int
+) -> None:
+    rest = random.Random(2).randbytes(4 << 20).hex().encode()
+    before = written(tmp_path / "blob", rest)
+    after = written(tmp_path / "blob", TEXT[:added] + rest)
+    is_kept = before[len(before) // 2 : -8] in after
+    assert is_kept
