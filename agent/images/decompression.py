@@ -4,6 +4,7 @@ import asyncio
 import bz2
 import lzma
 import os
+import re
 import zlib
 from collections.abc import AsyncIterable, Callable
 from contextlib import ExitStack
@@ -16,7 +17,9 @@ from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 
 _CHUNK = 1 << 20
-_HEAD = 6
+_HEAD = 10
+_BZIP2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
+"""With the mark of a block or of the end, because a tar begins with a file's name."""
 
 
 async def write_decompressed(archive: AsyncIterable[bytes], file: Path, limit: int) -> None:
@@ -90,7 +93,8 @@ class _Decompressor:
         self._write = write
         self._left = limit
         self._limit = limit
-        self._decoder = _decoder_for(head)
+        is_name = head.startswith(b"BZh") and not _BZIP2.match(head)
+        self._decoder: Any = None if is_name else _decoder_for(head)
 
     def check_end(self) -> None:
         if self._decoder is not None and not self._decoder.eof:

@@ -38,6 +38,8 @@ _log = structlog.get_logger(__name__)
 _DIGEST = "Docker-Content-Digest"
 _SMALL = 1 << 20
 """Larger blobs are verified while they are sent, and a damaged one is cut short."""
+_GZIP_THREADS = 2
+"""Many readers must not take all the threads in which the agent does its file work."""
 _Chunks = Callable[[int, int], AsyncIterator[bytes]]
 
 
@@ -49,6 +51,7 @@ class ImageSharingHandlers:
         self._access = access
         self._steps = OwnSteps(images)
         self._under_way = images.puller.under_way
+        self._gzip_threads = asyncio.Semaphore(_GZIP_THREADS)
 
     @handles(shoal_routes.IMAGE_ALLOW)
     async def allow(self, call: Call) -> web.StreamResponse:
@@ -194,7 +197,7 @@ class ImageSharingHandlers:
         # Nodes ask for it only for plain layers; other clients list several encodings.
         if is_whole and call.request.headers.get("Accept-Encoding") == GZIP:
             response.headers["Content-Encoding"] = GZIP
-            body = encoded(chunks(begin, end))
+            body = encoded(chunks(begin, end), self._gzip_threads)
         else:
             response.content_length = end - begin
             body = chunks(begin, end)

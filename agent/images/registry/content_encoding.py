@@ -13,8 +13,13 @@ GZIP: Final = "gzip"
 _CHUNK = 1 << 20
 
 
-async def encoded(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-    """Yield a gzip stream. Nothing is held back, because the source may still be arriving."""
+async def encoded(
+    chunks: AsyncIterable[bytes], threads: asyncio.Semaphore
+) -> AsyncIterator[bytes]:
+    """Yield a gzip stream. Nothing is held back, because the source may still be arriving.
+
+    All streams share `threads`; one that waits for its source or its reader holds none.
+    """
     checksum = size = 0
 
     def deflate(chunk: bytes) -> bytes:
@@ -24,7 +29,9 @@ async def encoded(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
 
     yield GZIP_HEADER
     async for chunk in chunks:
-        yield await asyncio.to_thread(deflate, chunk)
+        async with threads:
+            block = await asyncio.to_thread(deflate, chunk)
+        yield block
     yield gzip_trailer(checksum, size)
 
 

@@ -1,8 +1,11 @@
 """New layers are gzip on disk, plain ones are gzip between nodes, and digests stay."""
 
+import asyncio
+import bz2
 import gzip
 import os
 import subprocess
+import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -10,14 +13,17 @@ import pytest
 from msgspec.structs import replace
 
 from agent.api.images import sharing
+from agent.disk.layer_writer import GZIP_HEADER, deflate_block
 from agent.images.image import Image
 from agent.images.manifest_formats import ManifestFormat
 from agent.images.new_image import ImageMaker
+from agent.images.registry import content_encoding
 from agent.images.registry.content_encoding import encoded
 from agent.images.registry.endpoints import Peers
 from agent.images.settings import ImageSettings
 from agent.images.single_image_archive import packed_image
 from agent.images.store import ImageStore
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument
 from tests.integration.agent.cluster import Lab
@@ -129,8 +135,8 @@ async def test_plain_layer_travels_as_gzip(
     await theirs.load(pieces(docker_archive(LAYER, tags=("made:1",))))
     sent = []
 
-    async def counted(chunks) -> AsyncIterator[bytes]:
-        async for chunk in encoded(chunks):
+    async def counted(*arguments) -> AsyncIterator[bytes]:
+        async for chunk in encoded(*arguments):
             sent.append(len(chunk))
             yield chunk
 
@@ -157,7 +163,7 @@ async def test_pull_survives_a_broken_gzip_stream(
     await mine.open()
     await theirs.load(pieces(docker_archive(LAYER, tags=("made:1",))))
 
-    async def broken(_) -> AsyncIterator[bytes]:
+    async def broken(*_) -> AsyncIterator[bytes]:
         monkeypatch.undo()
         yield gzip.compress(LAYER)[:100_000] if fault == "ends early" else b"no gzip at all"
 
@@ -166,3 +172,67 @@ async def test_pull_survives_a_broken_gzip_stream(
         name = f"made@{theirs.find('made:1').manifest_digest}"
         image = await mine.pull(name, peers=Peers(endpoints=(holder,), made_here=True))
     assert blob_of(mine, image).read_bytes() == LAYER
+
+
+async def test_many_readers_leave_threads_for_other_work(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab, theirs = Lab(), await opened(tmp_path / "a")
+    await theirs.load(pieces(docker_archive(LAYER, tags=("made:1",))))
+    stores = [await opened(tmp_path / str(number)) for number in range(5)]
+    running, counts = list[None](), []
+
+    def slow(data: bytes) -> bytes:
+        running.append(None)
+        counts.append(len(running))
+        time.sleep(0.1)
+        running.pop()
+        return deflate_block(data)
+
+    monkeypatch.setattr(content_encoding, "deflate_block", slow)
+    async with peer(theirs, lab, "one", "me") as holder:
+        name = f"made@{theirs.find('made:1').manifest_digest}"
+        peers = Peers(endpoints=(holder,), made_here=True)
+        await run_all(store.pull(name, peers=peers) for store in stores)
+    assert max(counts) <= 2
+
+
+@pytest.mark.parametrize("name", ["BZh", "BZh9.txt"])
+async def test_first_name_may_begin_like_bzip2(tmp_path: Path, name: str) -> None:
+    store, layer = await opened(tmp_path), tar(entry(name, b"content"))
+    for archive in (layer, bz2.compress(layer)):
+        assert (await make(store, archive)).layers == (sha(layer),)
+
+
+async def test_endless_gzip_stream_is_cut_at_the_size_of_the_layer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    theirs, mine = await opened(tmp_path / "a"), await opened(tmp_path / "b")
+    await theirs.load(pieces(docker_archive(LAYER, tags=("made:1",))))
+
+    async def endless(*_) -> AsyncIterator[bytes]:
+        yield GZIP_HEADER
+        while True:
+            yield await asyncio.to_thread(deflate_block, bytes(64 << 20))
+
+    monkeypatch.setattr(sharing, "encoded", endless)
+    async with peer(theirs, Lab(), "one", "me") as holder:
+        name = f"made@{theirs.find('made:1').manifest_digest}"
+        with pytest.raises(InvalidArgument, match="longer than"):
+            await mine.pull(name, peers=Peers(endpoints=(holder,), made_here=True))
+    assert sum(file.stat().st_size for file in (tmp_path / "b").rglob("*")) < 3 * len(LAYER)
+
+
+async def test_archive_with_the_plain_layer_repairs_an_image_without_its_gzip_blob(
+    tmp_path: Path,
+) -> None:
+    theirs, host = await opened(tmp_path / "a"), await Host(tmp_path / "b").start()
+    await ImageMaker(theirs, SystemClock()).remake(DRAFT, [pieces(LAYER)])
+    image = await make(host.store)
+    blob_of(host.store, image).unlink()
+    (host.layer(LAYER) / "numbers").write_bytes(b"damaged")
+    await host.start()
+    async with theirs.saved_archive(["made:1"]) as archive:
+        await host.store.load(archive)
+    assert not host.store.lost_blobs(image.id)
+    assert (host.layer(LAYER) / "numbers").read_bytes() == NUMBERS
