@@ -103,14 +103,19 @@ class ImageMaker:
                 layer = msgspec.structs.replace(layer, files=await uninterrupted(moving))
             return await self.make_from(draft, [layer])
 
-    async def remake(self, draft: Draft, blobs: Iterable[AsyncIterable[bytes]]) -> Image:
-        """Create a cached step's image from its blobs, with its original digest."""
+    async def remake(
+        self, draft: Draft, blobs: Iterable[AsyncIterable[bytes]], *, is_export: bool = False
+    ) -> Image:
+        """Create a cached step's image from its blobs, with its original digest.
+
+        An export is gzip even if the original is plain, so its layers count as new ones.
+        """
         async with self._store.temporary_directory() as work:
             layers = [
                 await copy_layer(blob, work / str(number), self._store.max_archive_bytes)
                 for number, blob in enumerate(blobs)
             ]
-            return await self._add(draft, layers)
+            return await (self.make_from if is_export else self._add)(draft, layers)
 
     async def make_while_receiving(self, draft: Draft, archive: AsyncIterable[bytes]) -> Image:
         """Like `make`, but unpack the archive as it arrives, and store it as a plain tar."""
@@ -123,15 +128,18 @@ class ImageMaker:
 
     async def make_from(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
         """Create an image with these new layers, lowest first, and add it to the store."""
-        return await self._add(draft, [await self._as_stored(layer) for layer in layers])
+        return await self._add(draft, [await self._as_stored(draft, layer) for layer in layers])
 
-    async def _as_stored(self, layer: NewLayer) -> NewLayer:
-        """Return the layer as a plain tar, if an image has it in that form.
+    async def _as_stored(self, draft: Draft, layer: NewLayer) -> NewLayer:
+        """Return the layer as a plain tar, if an image has it so or it may not be a new gzip.
 
         So an image that is made again keeps its digest, and its lost blob is replaced.
         """
-        is_new_gzip = layer.blob != layer.diff_id
-        if not (layer.archive and is_new_gzip and self._store.lists_blob(layer.diff_id)):
+        if layer.archive is None or layer.blob == layer.diff_id:
+            return layer
+        if not self._store.lists_blob(layer.diff_id) and (
+            self._store.lists_blob(layer.blob) or await self.compresses(draft)
+        ):
             return layer
         file = layer.archive.with_suffix(".plain")
         await self._store.write_decompressed(read_chunks(layer.archive), file)

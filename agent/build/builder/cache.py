@@ -113,9 +113,8 @@ class BuildCache:
             with suppress(LostBlob):  # it is reported, and the step runs again
                 manifest, _ = self._images.manifest_and_config(source.id)
                 read = partial(read_stored, self._images)
-                return await remake_step(
-                    self._maker, parent, draft, step, manifest.layers, read
-                )
+                remake = partial(self._maker.remake, is_export=True)
+                return await remake_step(remake, parent, draft, step, manifest.layers, read)
         return None
 
 

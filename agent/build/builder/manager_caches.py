@@ -42,7 +42,8 @@ class ManagerCaches:
     async def find(self, parent: Image | None, draft: Draft, own: Image | None) -> Image | None:
         """Return the newest available result of a step; `own` is the local result."""
         for step in await self._results(keys_of_draft(draft)):
-            if own is not None and (step.image_id == own.id or step.built_at <= own.built_at):
+            # One image can have a plain and a gzip manifest, and services refer to that.
+            if own and (step.manifest == own.manifest_digest or step.built_at <= own.built_at):
                 break
             if step.address in self._failed:
                 continue
@@ -78,5 +79,5 @@ class ManagerCaches:
                 return source.layer(layer)
 
             found = await read_images(source, step.manifest, draft.platform)
-            cache = RemoteCache(self._maker, [replace(image, read=read) for image in found])
-            return await cache.find(parent, draft)
+            found = [replace(image, read=read) for image in found]
+            return await RemoteCache(self._maker, found, is_export=False).find(parent, draft)

@@ -4,7 +4,15 @@ An image's history has the cache keys of its steps, so an image is the cache of 
 matching step's image is recreated from its layers and history entries.
 """
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Sequence,
+)
+from functools import partial
 
 import msgspec
 import structlog
@@ -34,10 +42,12 @@ class CachedImage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RemoteCache:
-    """Looks up steps in remote images."""
+    """Looks up steps in remote images: exported ones, or those in another manager's store."""
 
-    def __init__(self, maker: ImageMaker, images: Sequence[CachedImage]) -> None:
-        self._maker = maker
+    def __init__(
+        self, maker: ImageMaker, images: Sequence[CachedImage], *, is_export: bool = True
+    ) -> None:
+        self._remake = partial(maker.remake, is_export=is_export)
         self._images = images
 
     async def find(self, parent: Image | None, draft: Draft) -> Image | None:
@@ -48,7 +58,7 @@ class RemoteCache:
                 continue
             try:
                 return await remake_step(
-                    self._maker, parent, draft, step, cached.layers, cached.read
+                    self._remake, parent, draft, step, cached.layers, cached.read
                 )
             except ClusterError as error:  # a cache failure must not fail the build
                 _log.warning("cached layer not available", reason=str(error))
@@ -80,7 +90,7 @@ def find_step(
 
 
 async def remake_step(
-    maker: ImageMaker,
+    remake: Callable[[Draft, Iterable[AsyncIterable[bytes]]], Awaitable[Image]],
     parent: Image | None,
     draft: Draft,
     step: Sequence[HistoryEntry],
@@ -95,7 +105,7 @@ async def remake_step(
         author=entry.author or "",
         comment=entry.comment or "",
     )
-    return await maker.remake(draft, map(read, layers[first : first + _count_layers(step)]))
+    return await remake(draft, map(read, layers[first : first + _count_layers(step)]))
 
 
 def _count_layers(step: Sequence[HistoryEntry]) -> int:

@@ -1,6 +1,7 @@
 """Build cache lookups among the images of a real store."""
 
 import asyncio
+import gzip
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -21,7 +22,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.container import ContainerConfig
-from tests.unit.agent.images.crafting import entry, tar
+from tests.unit.agent.images.crafting import entry, pieces, tar
 
 pytestmark = pytest.mark.root
 
@@ -152,3 +153,33 @@ async def test_steps_of_loaded_image_are_used_only_with_cache_from(
     assert inner is not None
     assert inner.layers == middle.layers
     assert await cache.find(inner, step(inner, "c")) == source
+
+
+@pytest.mark.parametrize(
+    ("stored", "managers_keep_gzip", "is_plain"),
+    [
+        ("plain", True, True),
+        ("nothing", False, True),
+        ("gzip", False, False),
+        ("nothing", True, False),
+    ],
+)
+async def test_exported_step_gets_the_form_that_keeps_the_digest(
+    images: ImageStore, maker: ImageMaker, stored: str, managers_keep_gzip: bool, is_plain: bool
+) -> None:
+    plain = tar(entry("a", b"x"))
+    blobs = {"plain": plain, "gzip": gzip.compress(plain)}  # an export is always gzip
+    draft = step(None, "a")
+    built = await maker.remake(draft, [pieces(blobs.get(stored, plain))])
+    manifest, config = images.manifest_and_config(built.id)
+    if stored == "nothing":
+        await images.remove(built.id)
+    exported = CachedImage(
+        config=parse_config(config),
+        layers=manifest.layers,
+        read=lambda _: pieces(blobs["gzip"]),
+    )
+    images.other_hosts.managers_keep_gzip = AsyncMock(return_value=managers_keep_gzip)  # type: ignore[method-assign]
+    assert await RemoteCache(maker, [exported]).find(None, draft)
+    [layer] = images.manifest_and_config(built.id)[0].layers
+    assert (layer.digest == built.layers[0]) is is_plain

@@ -116,3 +116,23 @@ async def test_other_managers_are_skipped_for_no_cache_or_other_steps(
     for draft in (step(None, "run", user="other"), step(None, "walk")):
         assert await managers.cache().find(None, draft) is None
     assert "up" not in managers.calls
+
+
+async def test_managers_agree_on_the_manifest_of_an_image_that_both_have(
+    managers: Managers,
+) -> None:
+    own = await run(managers.mine, "a")
+    draft = replace(step(None, "run"), created=own.history[-1].created or "")
+    plain = await ImageMaker(managers.theirs, SystemClock()).remake(draft, [content("a")])
+    assert (plain.id, plain.manifest_digest != own.manifest_digest) == (own.id, True)
+    for _ in range(2):
+        assert await found(managers.cache()) == plain.manifest_digest
+    assert managers.calls.count("up") == 1
+
+
+async def test_step_of_a_manager_stays_gzip_beside_a_plain_copy_of_its_layer(
+    managers: Managers,
+) -> None:
+    await ImageMaker(managers.mine, SystemClock()).remake(step(None, "walk"), [content("a")])
+    theirs = await run(managers.theirs, "a")
+    assert await found(managers.cache()) == theirs.manifest_digest
