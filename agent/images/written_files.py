@@ -96,6 +96,7 @@ def _list_if_usual(
             status = found[path] = os.lstat(f"{root}{path}")
             if (
                 not (stat.S_IFMT(status.st_mode) in _USUAL_KINDS or _is_whiteout(status))
+                or (stat.S_ISLNK(status.st_mode) and status.st_nlink > 1)  # packed as copies
                 or name.startswith(WHITEOUT)
                 or len(path) > USUAL_PATH_LENGTH
                 or set(os.listxattr(f"{root}{path}", follow_symlinks=False)) - _USUAL_ATTRIBUTES

@@ -249,6 +249,12 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
             "Internal",
             f"{path} was renamed with an overlayfs redirect, which a layer cannot represent",
         )
+    if overlay_attributes.METACOPY in attributes:
+        raise Failure(
+            "Internal",
+            f"overlayfs has copied {path} without its content, which a layer cannot represent:"
+            " set the kernel parameter overlay.metacopy=N",
+        )
     member.pax_headers = {
         f"{_PAX_XATTR}{attribute}": os.fsdecode(value)
         for attribute, value in attributes.items()

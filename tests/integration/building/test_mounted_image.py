@@ -14,11 +14,12 @@ from agent.build.builder.copy_layers import copy_files
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.sources import Source
+from agent.disk import overlay_attributes
 from agent.engine.files import copy_program
 from agent.images.new_image import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import Internal, InvalidArgument, NotFound
 from tests.integration.images.test_store import opened
 from tests.unit.agent.images.crafting import pieces
 
@@ -157,7 +158,7 @@ async def test_layer_contains_only_written_files(context: Path, image: MountedIm
     assert b"there" not in content
 
 
-@pytest.mark.parametrize("name", ["usual", ".wh.odd"])
+@pytest.mark.parametrize("name", ["usual", ".wh.odd", "linked symlink"])
 async def test_moved_files_equal_those_that_another_host_unpacks(
     context: Path, image: MountedImage, tmp_path: Path, name: str
 ) -> None:
@@ -168,6 +169,8 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
     await copy(image, copy_items(context, ".", "/there/"), (7, 8))
     for deleted in ("there/old", "out"):
         (image.root / deleted).unlink()
+    if name == "linked symlink":
+        os.link(image.root / "abroad", image.root / "again", follow_symlinks=False)
     async with image.layer(latest=600) as layer:
         assert layer is not None
         archive = b"".join([chunk async for chunk in layer])
@@ -189,6 +192,20 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
         results.append((made.layer_sizes, set(found), facts))
     assert results[0] == results[1]
     assert (files.directory / "there").exists() is (name != "usual")
+
+
+async def test_file_whose_content_stayed_in_a_lower_layer_is_not_packed_as_zeros(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(overlay_attributes, "MOUNT_OPTIONS", ",metacopy=on")  # a kernel default
+    (layer := tmp_path / "layer").mkdir()
+    (layer / "run").write_text("content")
+    async with mounted_image.mount_layers(tmp_path / "work", [layer]) as image:
+        (image.root / "run").chmod(0o755)
+        async with image.layer() as archive:
+            assert archive is not None
+            with pytest.raises(Internal, match="metacopy"):
+                _ = [chunk async for chunk in archive]
 
 
 @pytest.mark.parametrize(
