@@ -173,28 +173,28 @@ def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
 
 @pytest.mark.release
 def test_push_keeps_out_an_image_that_was_rolled_back(site, tmp_path: Path) -> None:
-    forum = GitApp(*site, "forum")
-    with registry_on(forum.cluster, "m1", tmp_path) as registry:
-        image = f"{registry}/forum:latest"
-        publish = partial(publish_page, forum, image, tmp_path / "image")
+    atlas = GitApp(*site, "atlas")
+    with registry_on(atlas.cluster, "m1", tmp_path) as registry:
+        image = f"{registry}/atlas:latest"
+        publish = partial(publish_page, atlas, image, tmp_path / "image")
 
         def push(setting: str) -> None:
             web = {"image": image, "init": True, "environment": {"SETTING": setting}}
-            forum.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
+            atlas.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
 
         publish("good")
         push("1")
-        forum.add()
+        atlas.add()
         publish("bad")
-        forum.shoal("update", "forum")
-        forum.shoal("rollback", "forum")
+        atlas.shoal("update", "atlas")
+        atlas.shoal("rollback", "atlas")
         push("2")
-        assert "`shoal update forum/web`" in forum.sync()
-        assert forum.page() == "good"
+        assert "`shoal update atlas/web`" in atlas.sync()
+        assert atlas.page() == "good"
         publish("fixed")
         push("3")
-        forum.sync()
-    assert forum.page() == "fixed"
+        atlas.sync()
+    assert atlas.page() == "fixed"
 
 
 def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
