@@ -100,7 +100,10 @@ def of_tasks(engine: Engine) -> Iterator[TaskVolumes]:
     """Yield the anonymous volumes of the apps' live tasks."""
     claimants = {claim.service for claim in engine.volumes.assigned.claimed if claim.adopted_at}
     for container in engine.registry:
-        record, state = container.record, container.state
+        record = container.record
+        if not (record.mounts or claimants):  # this runs for each heartbeat
+            continue
+        state = record.state
         if record.owner and (state.running or state.started_at is None):
             names = _anonymous(engine, container) if app_of(record.config.labels) else {}
             if names or record.config.labels.get(SERVICE_NAME_LABEL) in claimants:

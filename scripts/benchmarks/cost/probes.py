@@ -27,10 +27,11 @@ from tests.tools import tool
 _APPS, _DATABASES, _WORKERS = 20, 10, 19  # Traefik is the 50th container
 _INTERVAL_SECONDS = 10
 _SETTLE_SECONDS = 15.0
+_ROUND_SECONDS = 60  # or the median would leave out the agent's rarer loops
 
 
 def measure(others: Others, rounds: int) -> dict[str, Any]:
-    """Return the usage with each runtime. A round lasts one interval of the health checks."""
+    """Return the usage with each runtime."""
     found = {}
     for runtime in RUNTIMES:
         with compared_hosts(Others(others.commits), [runtime]) as hosts:
@@ -66,7 +67,7 @@ def _start_checked(host: Host, name: str, image: str, labels: Mapping[str, str])
 def _round(hosts: Mapping[str, Host]) -> dict[str, Figures]:
     pids = {name: (host.pids()["agent"], conmon_pids(host)) for name, host in hosts.items()}
     before, began = {name: _seconds(*pids[name]) for name in hosts}, time.monotonic()
-    time.sleep(_INTERVAL_SECONDS)
+    time.sleep(_ROUND_SECONDS)
     after, took = {name: _seconds(*pids[name]) for name in hosts}, time.monotonic() - began
     return {
         name: {part: 100 * (used - before[name][part]) / took for part, used in end.items()}
