@@ -5,7 +5,8 @@ deploy`. Swarm gets the same files by `docker stack deploy`, and a service with 
 binary, which reads their labels. All hosts are measured at once, after each site has answered.
 
 The figures are those of the daemons, the containers' monitors and Traefik: CPU in percent of a
-core, with their ended children (the runtime and the probes), and memory as PSS in MB.
+core, with their ended children (the runtime and the probes), and memory as PSS in MB. Another
+sandbox with an ingress would share Traefik's pages with Shoal's, and lower that figure.
 """
 
 import asyncio
