@@ -4,7 +4,6 @@ Settings are shown as the user gave them. Runtime values (addresses, ports, moun
 from the record.
 """
 
-import hashlib
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -40,11 +39,6 @@ class ContainerView(msgspec.Struct, frozen=True, kw_only=True):
     networks: KnownNetworks
     links: tuple[str, ...] = ()
     aliases: tuple[str, ...] = ()
-
-
-def predefined_network_id(instance: str, name: str) -> str:
-    """Return the id of a predefined network; stable across restarts."""
-    return hashlib.sha256(f"{instance}/{name}".encode()).hexdigest()
 
 
 def format_time(at: datetime | None) -> str:

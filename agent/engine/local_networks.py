@@ -7,6 +7,7 @@ Called by the API and when a container is created.
 
 import asyncio
 import contextlib
+import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -16,7 +17,6 @@ from typing import Protocol
 import msgspec
 
 from agent.engine.container import Container
-from agent.engine.container_inspect import predefined_network_id
 from agent.engine.events import EventBus
 from agent.engine.networks import subnets
 from agent.engine.networks.config_only import check_configuration, with_configuration
@@ -54,6 +54,11 @@ GATEWAY_NETWORK = "docker_gwbridge"
 DRIVERS = {"bridge": "bridge", "host": "host", "none": "null", GATEWAY_NETWORK: "bridge"}
 BUILTIN = ("bridge", "host", "none")
 CONFIGURATIONS = "configurations"
+
+
+def predefined_network_id(instance: str, name: str) -> str:
+    """Return the id of a predefined network; stable across restarts."""
+    return hashlib.sha256(f"{instance}/{name}".encode()).hexdigest()
 
 
 class UserNetwork(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,9 +15,8 @@ from agent.api.networks.handlers import NetworkHandlers
 from agent.api.networks.local_networks import LocalNetworks
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_index import Registry
-from agent.engine.container_inspect import predefined_network_id
 from agent.engine.events import EventBus
-from agent.engine.local_networks import HostNetworks
+from agent.engine.local_networks import HostNetworks, predefined_network_id
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork
 from shoal.common.clock import SystemClock
