@@ -12,7 +12,6 @@ from manager.accept_watch import watch_accepting
 from manager.agents import agent_http
 from manager.agents.connections import AgentConnections
 from manager.agents.git_jobs import run_git_job
-from manager.api.backend import ManagerWithApi
 from manager.backup.cluster.operations import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
@@ -37,7 +36,7 @@ from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.traffic.agent_stream import follow_agent
-from manager.wiring import Blueprint, Environment, Host
+from manager.wiring import Blueprint, Environment, Host, ManagerParts
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server
@@ -100,7 +99,7 @@ class ActiveManager:
         )
         me = Candidate(identity.node_id, config.manager_address)
         blueprint = Blueprint(controllers=CONTROLLERS)
-        self.parts = parts = ManagerWithApi(me, memory, sealer, environment, blueprint)
+        self.parts = parts = ManagerParts(me, memory, sealer, environment, blueprint)
         self._certificates = CertificateService(
             parts.authorities, memory, parts.barrier, host.clock
         )

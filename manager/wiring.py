@@ -7,7 +7,7 @@ the real one and adds the gRPC and join servers.
 import asyncio
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -19,6 +19,7 @@ from manager.admission.host_resources import HostResources
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
+from manager.api.backend import Backend
 from manager.backup.cluster.operations import Backups
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
@@ -223,6 +224,29 @@ class ManagerParts:
         waker = Waker(writer, memory, self.clock)
         return Dispatcher(
             memory, sessions, self.statuses, sender, draining, attachments, waker, self.restarts
+        )
+
+    @cached_property
+    def backend(self) -> Backend:
+        """The parts that the API's handlers may use."""
+        env = self.env
+        return Backend(
+            operations=self.operations,
+            access=self.access,
+            checks=self.checks,
+            host_resources=self.host_resources,
+            image_hosts=self.image_hosts,
+            traffic=self.traffic,
+            loop_statistics=self.loop_statistics,
+            clock=env.clock,
+            agents=env.agents,
+            ask_agent=env.ask_agent,
+            backups=env.backups,
+            dns=env.dns,
+            resolve=env.resolve,
+            run_git_job=env.run_git_job,
+            leader=lambda: self.memory.leader,
+            git_sources=lambda: self.git_sources,
         )
 
     def build_git_sources(self, context: Context) -> Reconcile:

@@ -1,10 +1,23 @@
 """The dependencies of the API handlers: the parts of a manager that they may use."""
 
-from functools import cached_property
+from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from manager.access.control import AccessControl
+from manager.admission.deployer_write_checks import StoreLimits
+from manager.admission.host_resources import HostResources
+from manager.agents.connector import AgentConnector
+from manager.agents.git_jobs import RunGitJob
+from manager.agents.node_queries import AskAgent
+from manager.backup.cluster.operations import Backups
 from manager.control.operations import Operations
-from manager.wiring import ManagerParts
+from manager.images.hosts import ImageHosts
+from manager.ingress.dns.outside import DnsOutside
+from manager.ingress.dns_lookup import Resolve
+from manager.orchestration.control_loop.statistics import LoopStatistics
+from manager.traffic.watch import TrafficWatch
+from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -16,32 +29,27 @@ LOCAL_READ = "X-Shoal-Read"
 """Request header; `local` reads this manager's state without waiting for it to sync."""
 
 
+@dataclass(kw_only=True, eq=False)
 class Backend:
-    """Everything that the handlers use."""
+    """Everything that the handlers use. `manager.wiring` builds it."""
 
-    def __init__(self, parts: ManagerParts) -> None:
-        self._parts, env = parts, parts.env
-        self.operations = parts.operations
-        self.access = parts.access
-        self.checks = parts.checks
-        self.host_resources = parts.host_resources
-        self.image_hosts = parts.image_hosts
-        self.traffic = parts.traffic
-        self.loop_statistics = parts.loop_statistics
-        self.clock = env.clock
-        self.agents = env.agents
-        self.ask_agent = env.ask_agent
-        self.backups = env.backups
-        self.dns = env.dns
-        self.resolve = env.resolve
-        self.run_git_job = env.run_git_job
-
-    def leader(self) -> NodeID | None:
-        """Return the current leader, as far as this manager knows."""
-        return self._parts.memory.leader
-
-    def git_sources(self) -> "Sources | None":
-        return self._parts.git_sources
+    operations: Operations
+    access: AccessControl
+    checks: StoreLimits
+    host_resources: HostResources
+    image_hosts: ImageHosts
+    traffic: TrafficWatch
+    loop_statistics: LoopStatistics
+    clock: Clock
+    agents: AgentConnector
+    ask_agent: AskAgent
+    backups: Backups
+    dns: DnsOutside
+    resolve: Resolve
+    run_git_job: RunGitJob
+    leader: Callable[[], NodeID | None]
+    """Returns the current leader, as far as this manager knows."""
+    git_sources: Callable[[], "Sources | None"]
 
     async def catch_up(self, call: Call) -> bool:
         """Wait until this manager's state is current; False if there is no quorum."""
@@ -68,11 +76,3 @@ class Backend:
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":
             await self.operations.barrier.wait()
         return self.operations
-
-
-class ManagerWithApi(ManagerParts):
-    """The parts of a manager that serves the API."""
-
-    @cached_property
-    def backend(self) -> Backend:
-        return Backend(self)

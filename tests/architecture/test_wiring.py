@@ -14,7 +14,7 @@ _NODE_HOST = "tests/integration/agent/node_host.py"
 CALLERS = {
     "manager.control.operations.Operations": ["manager/wiring.py"],
     "manager.dispatcher.service.Dispatcher": ["manager/wiring.py"],
-    "manager.api.backend.Backend": ["manager/api/backend.py"],
+    "manager.api.backend.Backend": ["manager/wiring.py"],
     "manager.wiring.Environment": ["manager/active_manager.py", "tests/doubles/environment.py"],
     "manager.apps.records.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
     "agent.loops.LoopRunner": ["agent/wiring.py"],

@@ -12,7 +12,6 @@ from ipaddress import IPv4Address
 
 from msgspec.structs import replace
 
-from manager.api.backend import ManagerWithApi
 from manager.control.operations import RandomSources
 from manager.dispatcher.assignment_sender import Write
 from manager.dispatcher.service import Requests
@@ -20,6 +19,7 @@ from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
+from manager.wiring import ManagerParts
 from shoal.model.ids import NodeID
 from tests.doubles.environment import OutsideServices
 from tests.doubles.seeded_ids import SeededIds
@@ -29,7 +29,7 @@ from tests.simulation.store import ManagersKV
 from tests.simulation.virtual_time import VirtualClock
 
 
-class Manager(ManagerWithApi):
+class Manager(ManagerParts):
     """A manager from its start until it is killed, in the TaskGroup of the simulation."""
 
     kv: ManagersKV

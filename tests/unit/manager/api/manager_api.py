@@ -20,7 +20,6 @@ from manager.agents.connector import AgentConnection
 from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
 from manager.api.app import cluster_api
-from manager.api.backend import ManagerWithApi
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
@@ -36,7 +35,7 @@ from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.wiring import Blueprint
+from manager.wiring import Blueprint, ManagerParts
 from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
@@ -131,7 +130,7 @@ class ObservedChecks(StoreLimits):
         return await super().admit(changes)
 
 
-class Manager(ManagerWithApi):
+class Manager(ManagerParts):
     """One manager with the product's wiring, and its store. Tests start what they need."""
 
     kv: SimulatedKV
