@@ -1,7 +1,7 @@
 """The manager process: starts it and connects its parts.
 
 On a host that is a manager it joins the store and serves the cluster
-(`manager.active_manager`). On a host that is in no cluster it waits for `swarm init` on
+(`manager.daemon.active_manager`). On a host that is in no cluster it waits for `swarm init` on
 `founding.sock`, a socket that only root can open, creates the cluster and becomes its first
 manager. `shoal.supervisor` starts and restarts it.
 """
@@ -15,12 +15,12 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
-from manager.active_manager import ActiveManager, private_socket
 from manager.api.app import cluster_api
 from manager.backup.storage.directory_watch import watch_backup_directory
 from manager.control.operations import RandomSources
-from manager.controller_runner import ControllerRunner
-from manager.controllers import STARTUP_ALERTS
+from manager.daemon.active_manager import ActiveManager, private_socket
+from manager.daemon.controller_table import STARTUP_ALERTS
+from manager.daemon.wiring import Host
 from manager.gateway.listener import listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
 from manager.membership.cluster_init import ClusterInitializer
@@ -41,11 +41,11 @@ from manager.membership.integrity.origin import Origin
 from manager.membership.integrity.peer_digests import PeerDigests
 from manager.membership.integrity.repair import Repair
 from manager.membership.secret_files import ManagerFiles
+from manager.orchestration.controller_runner import ControllerRunner
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV
 from manager.store.lease import RENEW_SECONDS
 from manager.store.memory import Memory
-from manager.wiring import Host
 from shoal.common import log
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads

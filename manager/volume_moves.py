@@ -6,7 +6,6 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.control.lookup import find_node
-from manager.data_locks import awaited_work
 from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
@@ -27,9 +26,10 @@ from manager.orchestration.scheduler.volume_holds import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.replication.primary_only import check_only_primary
-from manager.sidecars import linked_services
-from manager.stop_times import stop_time
-from manager.view import View, adopted_volumes, is_shutting_down, primary_of
+from manager.state.data_locks import awaited_work
+from manager.state.sidecars import linked_services
+from manager.state.stop_times import stop_time
+from manager.state.view import View, adopted_volumes, is_shutting_down, primary_of
 from shoal.model.api.volume_transfer import (
     HOLD_TIME,
     HoldRequest,

@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from manager.controller_runner import Context, ControllerRunner, Reconcile, Scope
-from manager.controllers import CONTROLLERS, STARTUP_ALERTS
+from manager.daemon.controller_table import CONTROLLERS, STARTUP_ALERTS
+from manager.orchestration.controller_runner import Context, ControllerRunner, Reconcile, Scope
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.random_values import SystemIds

@@ -16,7 +16,7 @@ from manager.access.ownership import (
     services_of,
 )
 from manager.access.visible_objects import VisibleObjects
-from manager.view import View
+from manager.state.view import View
 from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.access.records import OF_USER
 from shoal.model.api.alerts import AlertsStatus

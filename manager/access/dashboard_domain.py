@@ -10,7 +10,7 @@ from manager.access.sessions import Principal, Session, Sessions, used_link
 from manager.control.operations import Operations
 from manager.ingress.domain_ownership import host_owners, routed_services
 from manager.ingress.front_proxies import front_proxies
-from manager.store.keyed_changes import insert, put
+from manager.state.keyed_changes import insert, put
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain, SignInLink

@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.access.records import DeployerImages
 from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied

@@ -6,8 +6,8 @@ A record lasts as long as its service: a rollback can bring the deployer's spec 
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.access.records import DeployerSidecar
 from shoal.model.changes import Change, Delete
 from shoal.model.errors import PermissionDenied

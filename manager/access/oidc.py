@@ -20,7 +20,7 @@ from yarl import URL
 from manager.access.control import AccessControl
 from manager.access.oidc_claims import Claims, groups_of, name_of, role_of, with_user_info
 from manager.access.sessions import Principal
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.common.outbound.http_client import (
     failure_reason,
     http_session,

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.lifecycle import RUN_OF_LABEL, OneOff
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Update

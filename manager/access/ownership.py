@@ -6,7 +6,7 @@ be `x_data` of `shop` or `data` of `shop_x`; they only limit what an app may cre
 
 from collections.abc import Collection, Iterable, Iterator
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.access.records import AppUser
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.names import built_image_name

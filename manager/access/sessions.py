@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from manager.access.settings import Settings
 from manager.control.operations import Operations
-from manager.store.keyed_changes import insert
+from manager.state.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.api import CODE_MINUTES, Role

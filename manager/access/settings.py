@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
-from manager.store.keyed_changes import put
-from manager.view import View, manager_contacts, managers_in
+from manager.state.keyed_changes import put
+from manager.state.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import BACKDATE, load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, AppUser, User

@@ -9,9 +9,9 @@ from manager.access.settings import Settings, valid_address
 from manager.access.users import Users, lifetime_of, new_name, user_name, valid_apps
 from manager.ca.authority import ROOT_LIFETIME
 from manager.control.operations import Operations
-from manager.source_grants import job_apps
-from manager.store.keyed_changes import put
-from manager.view import managers_in
+from manager.state.keyed_changes import put
+from manager.state.source_grants import job_apps
+from manager.state.view import managers_in
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.access.passwords import Passwords
 from manager.access.settings import Settings, all_users, fingerprint
 from manager.control.operations import Operations
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.common.clock import Clock
 from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus
 from shoal.model.access.records import AccessSettings, AppUser, User, apps_of, is_token

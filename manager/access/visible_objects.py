@@ -10,7 +10,7 @@ from manager.access.ownership import (
     owner_of,
     services_of,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.git.grants import GitGrants

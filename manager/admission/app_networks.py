@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from manager.access.ownership import owner_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, Service
 from shoal.model.shoal_labels import aliases

@@ -15,8 +15,8 @@ from manager.ingress.route_conflicts import (
     defined_names,
     route_conflicts,
 )
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.access.records import PrivateRouteNames
 from shoal.model.apps.names import service_name
 from shoal.model.changes import Change

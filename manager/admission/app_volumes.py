@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from manager.access.ownership import is_named_for, kept_specs, owner_of
 from manager.admission.host_resources import HostResources
-from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.container import Mount
 from shoal.model.objects import Service

@@ -23,9 +23,9 @@ from manager.admission.host_resources import HostResources
 from manager.control.credentials import keeps_login, registry_auth_of
 from manager.control.image_logins import caller_logins
 from manager.control.plan_context import current_plan
-from manager.source_grants import ungranted
+from manager.state.source_grants import ungranted
+from manager.state.view import View
 from manager.store.draft import Draft
-from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.access.privileges import refuse_outside

@@ -18,8 +18,8 @@ from manager.control.credentials import keeps_login
 from manager.control.plan_context import current_plan
 from manager.ingress.route_conflicts import route_conflicts
 from manager.reviews.rights import check_writes, written_review_app
-from manager.sidecars import linked_services, linked_specs, shares_namespaces
-from manager.source_grants import (
+from manager.state.sidecars import linked_services, linked_specs, shares_namespaces
+from manager.state.source_grants import (
     as_job,
     grants_of,
     held_grants,
@@ -28,8 +28,8 @@ from manager.source_grants import (
     source_app,
     ungranted,
 )
+from manager.state.view import View
 from manager.store.draft import Draft
-from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import (
     acting_as,

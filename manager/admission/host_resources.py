@@ -10,10 +10,10 @@ from manager.access.control import AccessControl
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.agents.node_queries import VolumeList
-from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from shoal.common.aio.concurrent import run_all
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from manager.access.ownership import known_apps, services_of
 from manager.admission.app_volumes import VolumeRights
 from manager.admission.host_resources import HostResources
-from manager.source_grants import held_grants, reserved_volumes, ungranted
-from manager.view import View
+from manager.state.source_grants import held_grants, reserved_volumes, ungranted
+from manager.state.view import View
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Delete

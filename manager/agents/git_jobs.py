@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Callable
 from typing import TYPE_CHECKING
 
 from manager.agents.connector import AgentConnector
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.git_routes import GIT_JOB
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID

@@ -4,7 +4,7 @@ from http import HTTPStatus
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.view import is_lost
+from manager.state.view import is_lost
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_response

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.access import deployer_images
 from manager.api.backend import Backend
-from manager.source_grants import held_grants, made_digests
+from manager.state.source_grants import held_grants, made_digests
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call

@@ -23,7 +23,7 @@ from manager.control.lookup import find_node
 from manager.control.wait_until import wait_until
 from manager.images.copies import ImageCopies
 from manager.reviews.claims import ending
-from manager.view import is_lost, is_review_app
+from manager.state.view import is_lost, is_review_app
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced

@@ -31,7 +31,7 @@ LOCAL_READ = "X-Shoal-Read"
 
 @dataclass(kw_only=True, eq=False)
 class Backend:
-    """Everything that the handlers use. `manager.wiring` builds it."""
+    """Everything that the handlers use. `manager.daemon.wiring` builds it."""
 
     operations: Operations
     access: AccessControl

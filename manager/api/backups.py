@@ -13,8 +13,8 @@ from manager.backup import take_over
 from manager.backup.cluster.status import backup_status, begun_backup
 from manager.backup.settings import schedule
 from manager.backup.storage.passphrase_notes import what_opens_what
-from manager.store.keyed_changes import put
-from manager.view import awaits_take_over
+from manager.state.keyed_changes import put
+from manager.state.view import awaits_take_over
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

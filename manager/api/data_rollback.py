@@ -20,8 +20,8 @@ from manager.backup import take_over
 from manager.backup.volume_restore import restore_requests, rights
 from manager.backup.volume_restore.data_rollback import DataRollback, plan_data_rollback
 from manager.backup.volumes.node_volumes import NodeVolumes
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

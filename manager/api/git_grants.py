@@ -7,7 +7,7 @@ from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
 from manager.control.image_logins import stored_logins
 from manager.git.grants import changing, grants_status
-from manager.source_grants import held_grants
+from manager.state.source_grants import held_grants
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles

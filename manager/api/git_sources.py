@@ -17,8 +17,8 @@ from manager.git.requests import SourceRequests
 from manager.git.status import branch_status, existing_source, find_branch, source_status
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
-from manager.pauses import why_paused
-from manager.view import manager_contacts
+from manager.state.pauses import why_paused
+from manager.state.view import manager_contacts
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees

@@ -10,8 +10,8 @@ from aiohttp import web
 
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
-from manager.mesh.admission import NO_MESH
-from manager.mesh.topology import topology_of
+from manager.state.mesh.admission import NO_MESH
+from manager.state.mesh.topology import topology_of
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

@@ -16,8 +16,8 @@ from manager.control.cluster import TLSInfo, node_tls
 from manager.control.list_filters import NODE_FILTERS, list_nodes
 from manager.control.lookup import find_node
 from manager.control.networks import route_conflicts_of
-from manager.lifecycle.restarting_nodes import is_overdue, restarting_nodes
-from manager.view import View, contact_address_of, mesh_of
+from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
+from manager.state.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes

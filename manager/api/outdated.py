@@ -10,8 +10,8 @@ from manager.apps.plan.node_versions import require_new_managers
 from manager.monitoring.alerts.summaries import summary_channels
 from manager.outdated.check import check_apps, saving
 from manager.outdated.report import image_statuses, main_apps
+from manager.state.keyed_changes import delete, edit
 from manager.store.draft import Draft
-from manager.store.keyed_changes import delete, edit
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees
 from shoal.common.engine_http.router import handles

@@ -9,7 +9,7 @@ from manager.api.backend import Backend
 from manager.reboots import requests
 from manager.reboots.plan import reboot_plan
 from manager.reboots.status import reboot_status
-from manager.store.keyed_changes import delete, put
+from manager.state.keyed_changes import delete, put
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

@@ -7,7 +7,7 @@ from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.status.app import review_status
 from manager.reviews.requests import claim_review
 from manager.reviews.rights import has_reviews_of
-from manager.view import reviews_of
+from manager.state.view import reviews_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles

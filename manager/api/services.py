@@ -17,9 +17,9 @@ from manager.control.list_filters import SERVICE_FILTERS, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
 from manager.control.spec_defaults import as_swarm_reads
-from manager.lifecycle.dockerenv import default_of
 from manager.replication.notices import replication_notices
-from manager.serving import TaskCounts, count_tasks
+from manager.state.lifecycle.dockerenv import default_of
+from manager.state.serving import TaskCounts, count_tasks
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version

@@ -15,7 +15,7 @@ from manager.api.wire.swarm import cluster_json, info_json, swarm_json, warnings
 from manager.backup.cluster.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
-from manager.view import View, contact_address_of
+from manager.state.view import View, contact_address_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes, shoal_routes

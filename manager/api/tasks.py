@@ -10,7 +10,7 @@ from manager.api.wire.envelope import Json
 from manager.api.wire.tasks import TakenPorts, taken_ports, task_json
 from manager.control.list_filters import TASK_FILTERS, list_tasks
 from manager.control.lookup import find_task
-from manager.view import View
+from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes

@@ -8,9 +8,9 @@ from aiohttp import web
 
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
-from manager.store.keyed_changes import edit
+from manager.state.keyed_changes import edit
+from manager.state.view import may_write
 from manager.store.memory import Memory
-from manager.view import may_write
 from shoal import __version__
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call

@@ -18,7 +18,7 @@ from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
-from manager.capabilities import has_capability
+from manager.state.capabilities import has_capability
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles

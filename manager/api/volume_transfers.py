@@ -9,7 +9,7 @@ from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.control.lookup import find_node
-from manager.store.keyed_changes import insert
+from manager.state.keyed_changes import insert
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles

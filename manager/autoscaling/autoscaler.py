@@ -11,11 +11,11 @@ from manager.autoscaling.candidates import CandidateSize, candidate_cpu
 from manager.autoscaling.observation import is_in_release, sample_of
 from manager.autoscaling.policy import Policy, Scaling
 from manager.autoscaling.room import blocks_own_update, replicas_without_room, room_for_replicas
-from manager.replicas import effective_replicas, rescaling
+from manager.state.replicas import effective_replicas, rescaling
+from manager.state.view import is_stopped
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.traffic.watch import TrafficWatch
-from manager.view import is_stopped
 from shoal.common.clock import Clock, monotonic
 from shoal.model.autoscaling.settings import ScaleSettings, active_scale_settings
 from shoal.model.canary.records import Canary

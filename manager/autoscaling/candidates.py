@@ -10,8 +10,8 @@ from manager.apps.status.canaries import watched_of
 from manager.autoscaling.observation import total_cpu
 from manager.autoscaling.policy import Policy, Sample
 from manager.autoscaling.room import room_for_replicas
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.common.clock import monotonic
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.manual import with_replicas

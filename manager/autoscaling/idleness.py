@@ -4,8 +4,8 @@ import msgspec
 
 from manager.autoscaling.observation import is_in_release
 from manager.ingress.traefik_service import proxy_service
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service
 from shoal.model.traffic import Traffic

@@ -5,8 +5,8 @@ from statistics import fmean
 
 from manager.autoscaling.policy import Sample
 from manager.orchestration.orchestrator.slots import by_slot
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import ScaleSettings, cpu_allowance
 from shoal.model.canary.records import Canary

@@ -2,7 +2,7 @@
 
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.slots import by_slot
-from manager.view import View
+from manager.state.view import View
 from shoal.model.autoscaling.settings import MAX_REPLICAS
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState

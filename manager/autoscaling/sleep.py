@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.autoscaling.idleness import Quiet, obstacle_to_waking, quiet_after
 from manager.control.waking import waking
-from manager.replicas import closing, is_asleep, is_closed, may_sleep, rescaling
+from manager.state.replicas import closing, is_asleep, is_closed, may_sleep, rescaling
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.traffic.watch import TrafficWatch

@@ -22,8 +22,8 @@ from manager.backup.volumes.restore_test_state import (
 from manager.backup.volumes.selection import scheduled_volumes
 from manager.backup.volumes.status import last_backup
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreTestRequest
 from shoal.model.apps.versions import short_name

@@ -6,8 +6,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
-from manager.pauses import PAUSES
-from manager.view import View
+from manager.state.pauses import PAUSES
+from manager.state.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
 from shoal.model.changes import Change, Update
 from shoal.model.errors import FailedPrecondition

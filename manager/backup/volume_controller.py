@@ -28,12 +28,12 @@ from manager.backup.volumes.status import (
     schedule_of,
 )
 from manager.backup.volumes.thinning import Thinning
-from manager.controller_runner import Jobs
-from manager.data_locks import awaited_work
+from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.store.keyed_changes import insert
+from manager.state.data_locks import awaited_work
+from manager.state.keyed_changes import insert
 from manager.volume_moves import switching_volumes
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreState

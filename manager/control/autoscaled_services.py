@@ -5,8 +5,8 @@ because `docker service update` waits until that many tasks run. A client sends 
 each update, so only another number is a user's `scale`.
 """
 
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
 from shoal.model.autoscaling.records import ServiceScale

@@ -12,8 +12,8 @@ from manager.ingress.certificates.inventory import CA_NAME, Inventory
 from manager.ingress.certificates.pem_bundle import Bundle, read_bundle
 from manager.ingress.certificates.schedule import next_try
 from manager.ingress.certificates.status import expiry_warning, statuses
+from manager.state.keyed_changes import insert, put
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import insert, put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Delete, Group, Update

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 
 from typing_extensions import override
 
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.defaults import image_registry
 from shoal.model.formats.registry_auth import bind_auth, decode_auth, encode_auth, unbind_auth
 from shoal.model.ids import ServiceID

@@ -12,10 +12,10 @@ from manager.ingress.dns.settings import Access, check_address_url, parse_name
 from manager.ingress.dns.status import wish_for
 from manager.ingress.dns.zone_edits import OWNERS, is_within
 from manager.ingress.dns.zone_jobs import Preview, Test
-from manager.pauses import DNS_ZONES, why_paused
+from manager.state.keyed_changes import delete, put
+from manager.state.pauses import DNS_ZONES, why_paused
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete, put
-from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.dns import AddedNames, NamesRequest, Provider, RemovalRequest
 from shoal.model.changes import Change, Delete, Group

@@ -9,7 +9,7 @@ from manager.orchestration.allocator.fixed_addresses import (
     holders_of,
 )
 from manager.orchestration.allocator.networks import chosen_pools
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
 from shoal.model.endpoint_options import (

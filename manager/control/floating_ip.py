@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.capabilities import has_capability
 from manager.control.services import new_service
 from manager.control.store_writer import StoreWriter
 from manager.ingress.floating_ip.refusals import check_cluster, check_reports
@@ -18,10 +17,11 @@ from manager.ingress.floating_ip.service import (
 )
 from manager.ingress.floating_ip.status import obstacle
 from manager.ingress.traefik_service import has_node_label, is_chosen
+from manager.state.capabilities import has_capability
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View, floating_ip_of
 from manager.store.commit import Commit
-from manager.store.keyed_changes import delete, edit
 from manager.store.memory import Memory
-from manager.view import View, floating_ip_of
 from shoal.common.clock import Clock, monotonic
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Event, Group, Update

@@ -9,9 +9,9 @@ from functools import partial
 import msgspec
 
 from manager.control.credentials import registry_auth_of
-from manager.source_grants import grants_of, held_grants
+from manager.state.source_grants import grants_of, held_grants
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.access.image_names import images_of
 from shoal.model.apps.versions import app_of

@@ -3,15 +3,15 @@
 from cryptography import x509
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability
 from manager.control.services import Services, ServiceUpdate
 from manager.control.store_writer import StoreWriter
 from manager.ingress.front_proxies import changed_proxies, front_proxies
 from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_service, proxy_spec
-from manager.store.keyed_changes import edit, put
-from manager.view import View
+from manager.state.capabilities import has_capability
+from manager.state.keyed_changes import edit, put
+from manager.state.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, InvalidArgument

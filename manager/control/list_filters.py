@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from manager.control.lookup import find_node, find_service, visible_payloads
-from manager.serving import shown_desired_state
-from manager.view import View
+from manager.state.serving import shown_desired_state
+from manager.state.view import View
 from shoal.common.engine_http.query import Filters
 from shoal.model.defaults import endpoint_of, mode_of
 from shoal.model.objects import Config, Node, Secret, Service, Task

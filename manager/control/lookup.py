@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import Config, Network, Node, Secret, Service, Task
 from shoal.model.validate.spec_errors import ambiguous, not_found

@@ -3,7 +3,7 @@
 import asyncio
 
 from manager.control.store_writer import StoreWriter
-from manager.mesh import admission
+from manager.state.mesh import admission
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.api.mesh import MeshCandidate, MeshMembership

@@ -15,8 +15,8 @@ from manager.control.store_writer import StoreWriter
 from manager.control.wait_until import wait_until
 from manager.orchestration.allocator import vni
 from manager.orchestration.allocator.pools import held_by_mesh, held_by_networks, held_by_nodes
+from manager.state.view import View, ingress_of
 from manager.store.memory import Memory
-from manager.view import View, ingress_of
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports

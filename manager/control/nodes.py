@@ -11,9 +11,9 @@ import msgspec
 
 from manager.control.lookup import find_node
 from manager.control.store_writer import StoreWriter
-from manager.lifecycle.restarting_nodes import counts_as_ready, is_overdue
+from manager.state.lifecycle.restarting_nodes import counts_as_ready, is_overdue
+from manager.state.view import View, is_returning
 from manager.store.memory import Memory
-from manager.view import View, is_returning
 from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.model import plugins

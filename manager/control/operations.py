@@ -1,4 +1,4 @@
-"""All operations on one cluster's objects, for the API. Built by `manager.wiring`."""
+"""All operations on one cluster's objects, for the API. Built by `manager.daemon.wiring`."""
 
 import random
 from collections.abc import Callable

@@ -3,7 +3,7 @@
 After this check, the store prevents the removal of objects that the service uses.
 """
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import ConfigID, SecretID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import invalid

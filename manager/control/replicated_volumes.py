@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from manager.capabilities import has_capability
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import why_not_for_copies
 from manager.orchestration.scheduler.replicated_volumes import exists
-from manager.view import View
+from manager.state.capabilities import has_capability
+from manager.state.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names

@@ -5,8 +5,8 @@ import asyncio
 import structlog
 
 from manager.control.store_writer import StoreWriter
-from manager.store.keyed_changes import put
-from manager.view import View, is_shutting_down
+from manager.state.keyed_changes import put
+from manager.state.view import View, is_shutting_down
 from shoal.common.clock import Clock
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError

@@ -14,9 +14,9 @@ import msgspec
 
 from manager.control.lookup import find_config, find_secret, visible_payloads
 from manager.control.store_writer import StoreWriter
+from manager.state.view import View
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.defaults import secret_and_config_ids

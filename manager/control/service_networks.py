@@ -3,7 +3,7 @@
 import msgspec
 
 from manager.control.lookup import find_network
-from manager.view import View, ingress_of
+from manager.state.view import View, ingress_of
 from shoal.model.defaults import endpoint_of, ingress_ports, is_host_port
 from shoal.model.errors import NotFound, PermissionDenied
 from shoal.model.objects import Network

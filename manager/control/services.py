@@ -21,13 +21,13 @@ from manager.ingress.domain_ownership import check_routes
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules, check_schedule
 from manager.orchestration.orchestrator.refresh_schedules import check_update_schedule
 from manager.orchestration.orchestrator.spec_journal import journaled
-from manager.sidecars import owner_cycle
+from manager.state.keyed_changes import delete, insert
+from manager.state.sidecars import owner_cycle
+from manager.state.view import View
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete, insert
 from manager.store.memory import Memory
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.changes import Change, Create, Delete, Group, Update

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from manager.audit.descriptions import Description, describe
 from manager.audit.stored_log import StoredLog
 from manager.control.store_quota import StoreQuota
-from manager.data_locks import check_service_writes
+from manager.state.data_locks import check_service_writes
+from manager.state.view import View
 from manager.store.commit import Commit, Outcome
 from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.view import View
 from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.callers import caller_is_limited

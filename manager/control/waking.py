@@ -4,8 +4,8 @@ from datetime import datetime
 
 from manager.control.store_writer import StoreWriter
 from manager.ingress.traefik_service import proxy_tasks
-from manager.replicas import closing, is_asleep, is_closed, rescaling
-from manager.view import View
+from manager.state.replicas import closing, is_asleep, is_closed, rescaling
+from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Group
 from shoal.model.errors import PermissionDenied

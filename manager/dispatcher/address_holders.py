@@ -6,8 +6,8 @@ node. Nodes must route the address to exactly one task.
 
 from collections.abc import Iterable, Mapping
 
-from manager.serving import gets_requests, is_on_down_node
-from manager.view import View, creation_order
+from manager.state.serving import gets_requests, is_on_down_node
+from manager.state.view import View, creation_order
 from shoal.model.assignment import NetworkEndpoint
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.objects import Task

@@ -8,11 +8,11 @@ import structlog
 from msgspec.structs import replace
 
 from manager.dispatcher.node_holders import Verdict, holder_of, judge, with_holder_heard
+from manager.state.view import has_mesh
 from manager.store.codec import encode_object
 from manager.store.keys import ROOT
 from manager.store.kv import KV, ModRevisionIs, Put
 from manager.store.memory import Memory
-from manager.view import has_mesh
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable
 from shoal.model.errors import AlreadyExists, Unavailable

@@ -30,7 +30,7 @@ from manager.dispatcher.task_rules import TaskRules
 from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.floating_ip.service import affects_floating_plans, with_floating_plan
-from manager.serving import is_down
+from manager.state.serving import is_down
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import to_message

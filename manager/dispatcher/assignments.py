@@ -20,11 +20,11 @@ from manager.dispatcher.secrets_and_configs import (
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
-from manager.lifecycle.dockerenv import default_of
-from manager.lifecycle.unattended_tasks import is_backend
-from manager.lifecycle.unhealthy_tasks import keeps_published_ports
-from manager.serving import is_last_to_stop
-from manager.view import View, ingress_of, managers_in
+from manager.state.lifecycle.dockerenv import default_of
+from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
+from manager.state.serving import is_last_to_stop
+from manager.state.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
     AssignedNetwork,

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterable
 
 from manager.dispatcher.sessions import Sessions
-from manager.view import View
+from manager.state.view import View
 from shoal.common.clock import monotonic
 from shoal.model.ids import NodeID
 

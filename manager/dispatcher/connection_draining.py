@@ -17,8 +17,8 @@ import msgspec
 from manager.dispatcher.network_assignments import NetworkAssignment, NetworkAssignments
 from manager.ingress.backends import is_routed
 from manager.ingress.traefik_service import proxy_tasks
-from manager.serving import is_down
-from manager.view import View
+from manager.state.serving import is_down
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID

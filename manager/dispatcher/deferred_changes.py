@@ -9,8 +9,8 @@ The others go out with the next message, or when their burst is over.
 import math
 from collections.abc import Sequence
 
-from manager.serving import gets_requests, holds_requests
-from manager.view import View
+from manager.state.serving import gets_requests, holds_requests
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
 from shoal.model.endpoint_options import has_fixed_address

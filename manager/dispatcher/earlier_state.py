@@ -7,11 +7,11 @@ node's newer data. So the refusal is stored, and lasts until an admin forces a n
 import structlog
 from msgspec.structs import replace
 
+from manager.state.view import View, incarnation_of, managers_in
 from manager.store.codec import decode, encode_object
 from manager.store.keys import LEADER_KEY, ROOT, object_key, session_key
 from manager.store.kv import KV, Compacted, DeleteRange, ModRevisionIs, Put
 from manager.store.memory import Memory
-from manager.view import View, incarnation_of, managers_in
 from shoal.common.clock import Clock
 from shoal.model.assignment import Stamp
 from shoal.model.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead

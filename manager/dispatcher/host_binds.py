@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.scheduler.path_pins import path_rules, pinned_node, placement_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.placement import PathRule, PathUse
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import BindOptions

@@ -6,8 +6,8 @@ event. It is computed anew after each batch, but only while such a node exists.
 
 from collections.abc import Iterable
 
-from manager.lifecycle.unattended_tasks import is_unattended, keeps_requests
-from manager.view import View
+from manager.state.lifecycle.unattended_tasks import is_unattended, keeps_requests
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task

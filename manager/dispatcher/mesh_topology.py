@@ -1,7 +1,7 @@
 """Caches the mesh's topology for assignments, and rebuilds it after relevant changes. Pure."""
 
-from manager.mesh.topology import Topologies
-from manager.view import View
+from manager.state.mesh.topology import Topologies
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshMember, MeshSettings, MeshTopology, NodeMeshReport

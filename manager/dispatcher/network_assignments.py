@@ -19,13 +19,13 @@ from manager.dispatcher.networks import (
     underlay_of,
 )
 from manager.dispatcher.task_identity import GroupsByApp, TaskIdentities
-from manager.serving import (
+from manager.state.serving import (
     is_deployed_app,
     is_down,
     is_wanted_and_running,
     is_wanted_and_starting,
 )
-from manager.view import View, has_mesh
+from manager.state.view import View, has_mesh
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import (

@@ -1,12 +1,8 @@
 """Converts networks, tasks and services to what a node is told about them. Pure."""
 
-from manager.lifecycle.unattended_tasks import is_backend
-from manager.serving import (
-    holds_requests,
-    is_down,
-    is_wanted_and_starting,
-)
-from manager.view import View
+from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.serving import holds_requests, is_down, is_wanted_and_starting
+from manager.state.view import View
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
     AssignedNetwork,

@@ -9,7 +9,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.assignment import Difference, MeshPart, Peer
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

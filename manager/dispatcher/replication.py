@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from manager.orchestration.replication.older_copies import assigned_history
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import (
     AssignedReplication,

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from manager.dispatcher.copy_histories import updated_histories
+from manager.state.view import View, mesh_of
 from manager.store.codec import RoutesRecord, encode
 from manager.store.keys import describe_key, object_key, routes_key
 from manager.store.kv import Put
-from manager.view import View, mesh_of
 from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport, NodeMeshReport

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.assignment import Payload
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ConfigID, SecretID

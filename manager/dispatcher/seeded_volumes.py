@@ -6,7 +6,7 @@ was uploaded for has been seeded, to avoid two extra copies on disk.
 
 from collections.abc import Iterable
 
-from manager.view import View, primary_of
+from manager.state.view import View, primary_of
 from shoal.model.apps.project_binds import SeedState, content_digest, seed_images
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.objects import Node

@@ -13,8 +13,8 @@ import structlog
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import in_grace_period
+from manager.state.view import managers_in
 from manager.store.memory import Memory
-from manager.view import managers_in
 from shoal.common.clock import monotonic
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState

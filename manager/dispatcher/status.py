@@ -155,7 +155,7 @@ class StatusWriter:
         app = app_of(task.service_spec.labels) if status.err else ""
         if not app or self._memory.keyed(AppSettings, app) is None:
             return status
-        from manager.stored_values import StoredValues  # not needed by an idle manager
+        from manager.apps.message_masking import StoredValues  # not needed by an idle manager
 
         key = task.service_id, task.spec_version
         if (mask := self._masks.get(key)) is None:

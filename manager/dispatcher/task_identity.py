@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from manager.member_groups import groups_of_app
-from manager.view import View, adopted_volumes, has_one_pinned_replica
+from manager.state.member_groups import groups_of_app
+from manager.state.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.versions import short_name
 from shoal.model.assignment import NetworkService

@@ -1,14 +1,14 @@
-"""Tells agents which rules of `manager.lifecycle` apply to each of their tasks. Pure."""
+"""Tells agents which rules of `manager.state.lifecycle` apply to each of their tasks. Pure."""
 
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from manager.lifecycle.app_facts import AppFacts, facts_of_app
-from manager.lifecycle.first_starts import may_start_slowly
-from manager.lifecycle.local_restarts import local_restarts
-from manager.lifecycle.unhealthy_tasks import is_spared
-from manager.view import View
+from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
+from manager.state.lifecycle.first_starts import may_start_slowly
+from manager.state.lifecycle.local_restarts import local_restarts
+from manager.state.lifecycle.unhealthy_tasks import is_spared
+from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.records import AppOrigin

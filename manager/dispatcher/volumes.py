@@ -7,7 +7,7 @@ from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
 from shoal.model.changes import Event

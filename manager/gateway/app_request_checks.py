@@ -14,7 +14,7 @@ from manager.access.app_images import is_image_id
 from manager.access.control import AccessControl
 from manager.access.visible_objects import VisibleObjects
 from manager.control import lookup
-from manager.view import View
+from manager.state.view import View
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.client import Client

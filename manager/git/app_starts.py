@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from manager.apps.intents.selection import dependencies
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.git.sources import GitBranch
 from shoal.model.objects import Service
 

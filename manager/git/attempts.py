@@ -11,7 +11,7 @@ from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import followed_version, overruled, stored_versions
 from manager.git.branches import UNFINISHED, queued, successor
 from manager.git.waiting_risks import without_id
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.api.git_sources import LIVE, BranchState
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.records import Commit

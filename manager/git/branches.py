@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
 from manager.apps.records.version_notes import note_of
-from manager.store.keyed_changes import delete
-from manager.view import View
+from manager.state.keyed_changes import delete
+from manager.state.view import View
 from shoal.model.api.git_sources import RUNNING, BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import UPDATES, AppVersion

@@ -11,8 +11,8 @@ from manager.access.settings import Settings
 from manager.access.tokens import Tokens
 from manager.access.users import Users
 from manager.agents.git_jobs import RunGitJob
+from manager.apps.message_masking import StoredValues
 from manager.control.operations import Operations
-from manager.controller_runner import Context
 from manager.git.attempts import Progress, own_rollout
 from manager.git.branches import Poll
 from manager.git.credentials import remote_of
@@ -21,9 +21,9 @@ from manager.git.jobs import result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
 from manager.git.waiting_risks import storing_ids
-from manager.pauses import why_paused
-from manager.store.keyed_changes import put
-from manager.stored_values import StoredValues
+from manager.orchestration.controller_runner import Context
+from manager.state.keyed_changes import put
+from manager.state.pauses import why_paused
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock

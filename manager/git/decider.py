@@ -24,10 +24,10 @@ from manager.git.branches import (
 from manager.git.review_places import ReviewPlaces, expiring
 from manager.git.urls import url_hint
 from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
-from manager.pauses import why_paused
 from manager.reviews.claims import ending
-from manager.store.keyed_changes import insert
-from manager.view import View
+from manager.state.keyed_changes import insert
+from manager.state.pauses import why_paused
+from manager.state.view import View
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection
 from pathlib import PurePosixPath
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.git.grants import WRITABLE, Grant, GrantKind

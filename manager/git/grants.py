@@ -12,9 +12,9 @@ from manager.control.operations import Operations
 from manager.git.branches import queued
 from manager.git.grant_effects import effect_of
 from manager.git.status import existing_source
-from manager.source_grants import grants_of, mark_of
-from manager.store.keyed_changes import delete, put
-from manager.view import View
+from manager.state.keyed_changes import delete, put
+from manager.state.source_grants import grants_of, mark_of
+from manager.state.view import View
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.image_names import images_of
 from shoal.model.access.records import AppImages

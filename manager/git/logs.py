@@ -5,8 +5,8 @@ from collections import deque
 from collections.abc import Iterable
 from itertools import islice
 
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.git.sources import GitBranch, GitLog
 
 MAX_CHARACTERS = 128 << 10

@@ -10,7 +10,7 @@ from manager.agents.git_jobs import RunGitJob
 from manager.git.branches import Poll
 from manager.git.jobs import answer_of
 from manager.git.review_places import ReviewPlaces
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic

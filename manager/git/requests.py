@@ -33,11 +33,11 @@ from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
 from manager.git.urls import Location, parse_url, url_hint
 from manager.git.waiting_risks import waiting_risks
-from manager.pauses import GIT_SOURCES, why_paused
 from manager.reviews.claims import configure, settings_of
 from manager.reviews.values import ReviewValues
-from manager.store.keyed_changes import put
-from manager.view import reviews_of
+from manager.state.keyed_changes import put
+from manager.state.pauses import GIT_SOURCES, why_paused
+from manager.state.view import reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.api.git_sources import LIVE, RUNNING, BranchState, SourceRequest, SyncRequest

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.git.branches import Poll, deletion, unclaimed
 from manager.git.settings import check_branch
 from manager.reviews.claims import claim, settings_of
-from manager.view import View, reviews_of
+from manager.state.view import View, reviews_of
 from shoal.model.changes import Change, Update
 from shoal.model.errors import AlreadyExists, FailedPrecondition
 from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name

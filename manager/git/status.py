@@ -12,9 +12,9 @@ from manager.git.decider import failure_of
 from manager.git.review_places import ReviewPlaces
 from manager.git.settings import NO_DOMAIN
 from manager.git.waiting_risks import waiting_risks
-from manager.pauses import why_paused
 from manager.reviews.claims import settings_of
-from manager.view import View
+from manager.state.pauses import why_paused
+from manager.state.view import View
 from shoal.model.api.git_sources import LIVE, BranchState, BranchStatus, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.errors import ClusterError, NotFound

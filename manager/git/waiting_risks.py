@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import asdict
 
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Change
 from shoal.model.git.sources import GitBranch, GitRiskIDs, StoredRisk

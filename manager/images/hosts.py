@@ -18,10 +18,10 @@ import structlog
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.capabilities import has_capability, nodes_without_image_sharing
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.state.capabilities import has_capability, nodes_without_image_sharing
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout

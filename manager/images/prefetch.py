@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from functools import partial
 
 from manager.agents.connector import AgentConnector
-from manager.capabilities import has_capability
-from manager.controller_runner import Jobs
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.orchestration.controller_runner import Jobs
+from manager.state.capabilities import has_capability
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.capabilities import Capability

@@ -6,11 +6,11 @@ import msgspec
 from msgspec import field
 
 from manager.ingress.traefik_service import proxy_service
-from manager.lifecycle.unattended_tasks import is_backend
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.orchestration.orchestrator.update_rules import rolls_back
-from manager.sidecars import task_with_network
-from manager.view import View
+from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.sidecars import task_with_network
+from manager.state.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network, protocol_of

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from manager.ingress.front_proxies import front_proxies
 from manager.ingress.middlewares_and_services import TO_HTTPS
-from manager.serving import is_down
+from manager.state.serving import is_down
+from manager.state.view import View, managers_in
 from manager.store.encryption import Sealer
-from manager.view import View, managers_in
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, DashboardDomain
 from shoal.model.ingress.delivery import (
     ABOVE_ALL_LABELS,

@@ -14,9 +14,9 @@ from manager.ingress.domain_ownership import names_for_certificates
 from manager.ingress.proxied_routes import with_proxied_routes
 from manager.ingress.routing_table import RoutingTable, routing_table
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
-from manager.serving import holds_requests, is_down, is_wanted_and_running
+from manager.state.serving import holds_requests, is_down, is_wanted_and_running
+from manager.state.view import View, is_shutting_down
 from manager.store.encryption import Sealer
-from manager.view import View, is_shutting_down
 from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.assignment import Assignments, Payload

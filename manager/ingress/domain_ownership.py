@@ -7,7 +7,7 @@ redirected domain is never shared, and no service may use the dashboard's domain
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from manager.ingress.traefik_service import proxy_service
-from manager.view import View
+from manager.state.view import View
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate

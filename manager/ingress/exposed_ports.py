@@ -15,10 +15,10 @@ from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.ingress.backends import needs_exposed_ports, route_owner
 from manager.ingress.traefik_service import proxy_service
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.commit import Commit
-from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.changes import Change, Delete, Event
 from shoal.model.defaults import image_of

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability
-from manager.view import View, ingress_of, public_addresses_of
+from manager.state.capabilities import has_capability
+from manager.state.view import View, ingress_of, public_addresses_of
 from shoal.model.assignment import mesh_prefix6
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument

@@ -11,9 +11,9 @@ from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
-from manager.replicas import is_closed, may_sleep
-from manager.serving import holds_routed_requests
-from manager.view import View
+from manager.state.replicas import is_closed, may_sleep
+from manager.state.serving import holds_routed_requests
+from manager.state.view import View
 from shoal.model.access.records import PrivateRouteNames
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.ingress.front_proxies import front_proxies
 from manager.ingress.traefik_service import proxy_service
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ingress.delivery import BELOW_SECURE_ROUTES, Routing
 from shoal.model.ingress.front_proxies import HEADERS, any_overlap, trusted_by
 from shoal.model.ingress.routes import HTTP, HTTPS

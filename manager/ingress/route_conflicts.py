@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from manager.ingress.domain_ownership import Routed, routed_services
 from manager.ingress.middlewares_and_services import Definitions
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of
 from shoal.model.ingress.domain_label import wildcard_of

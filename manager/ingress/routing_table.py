@@ -24,7 +24,7 @@ from manager.ingress.middlewares_and_services import (
     qualified,
 )
 from manager.ingress.version_routes import VersionRoutes
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem, RouteStatus

@@ -17,8 +17,8 @@ from typing import NamedTuple
 from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock

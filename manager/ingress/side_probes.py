@@ -4,7 +4,7 @@ from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.ingress.traefik_service import ingress_nodes
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_by_key
 from shoal.model.api.shoal_routes import CANARY_PROBE
 from shoal.model.errors import ClusterError, Unavailable

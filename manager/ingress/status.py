@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from manager.capabilities import has_capability
 from manager.ingress.dns.zones import managed_names
 from manager.ingress.front_proxies import proxy_status
 from manager.ingress.routing_table import routing_table
@@ -12,8 +11,15 @@ from manager.ingress.traefik_service import (
     proxy_tasks,
 )
 from manager.orchestration.orchestrator.global_nodes import constraints_of
-from manager.serving import is_down, is_wanted_and_running
-from manager.view import View, creation_order, floating_ip_of, has_mesh, public_addresses_of
+from manager.state.capabilities import has_capability
+from manager.state.serving import is_down, is_wanted_and_running
+from manager.state.view import (
+    View,
+    creation_order,
+    floating_ip_of,
+    has_mesh,
+    public_addresses_of,
+)
 from shoal.model.capabilities import Capability
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus

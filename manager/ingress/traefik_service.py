@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model.constraints import matches, parse
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import INGRESS_PORTS

@@ -11,7 +11,7 @@ from typing import get_args
 from manager.ingress.middlewares_and_services import Definitions, qualified
 from manager.ingress.version_split import CanarySplit, Split, update_split
 from manager.ingress.visitor_groups import Choice, VisitorGroup, has_cookie, sharing_domains
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT

@@ -17,13 +17,13 @@ from collections.abc import Mapping
 
 from typing_extensions import override
 
-from manager.capabilities import has_capability
 from manager.ingress.backends import servers_of
 from manager.ingress.middlewares_and_services import Definitions
 from manager.ingress.traefik_service import ingress_nodes
 from manager.orchestration.orchestrator.slots import comparable_template
-from manager.serving import gets_requests, is_deployed_app
-from manager.view import View
+from manager.state.capabilities import has_capability
+from manager.state.serving import gets_requests, is_deployed_app
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryPhase
 from shoal.model.capabilities import Capability

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from manager.ingress.version_split import Split, cookie_value
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.ingress.domain_label import wildcard_of

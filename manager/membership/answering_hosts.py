@@ -11,9 +11,9 @@ import structlog
 from manager.membership.port_probe import Probe, probe_all
 from manager.membership.restart_grace import is_watched, without_answer
 from manager.orchestration.orchestrator.node_health import cluster_grace_period
+from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Event

@@ -17,8 +17,8 @@ from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
-from manager.mesh.admission import initial_records
 from manager.orchestration.allocator.pools import pool_of_nodes
+from manager.state.mesh.admission import initial_records
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer, new_data_key
 from manager.store.kv import KV

@@ -2,7 +2,7 @@
 
 The first member is created by `manager.membership.cluster_init`; every other one calls the
 existing managers in turn (`RemoteMemberAPI`). Every step can be retried after a crash. Called
-by `manager.__main__`, which then starts `manager.active_manager`. See
+by `manager.__main__`, which then starts `manager.daemon.active_manager`. See
 docs/design/membership.md.
 """
 

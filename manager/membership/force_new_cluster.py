@@ -15,12 +15,12 @@ import structlog
 from msgspec.structs import replace
 
 from manager.membership.etcd_member import EtcdMember, manager_info
+from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.feed import Feed
 from manager.store.keys import SESSIONS
 from manager.store.kv import KV, DeleteRange, Prefix
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig

@@ -20,9 +20,9 @@ from manager.membership.etcd_member import manager_info
 from manager.membership.etcd_membership import EtcdMembership
 from manager.membership.members_service import ManagerList
 from manager.membership.own_certificates import OwnCertificates
+from manager.state.view import View, managers_in
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.view import View, managers_in
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.host.config import HostConfig
 from shoal.model.api.docker_routes import SWARM_SET_MANAGERS

@@ -10,9 +10,9 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.membership.port_probe import Probe
+from manager.state.view import has_mesh, incarnation_of
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import has_mesh, incarnation_of
 from shoal.common.clock import Clock
 from shoal.model.changes import Update
 from shoal.model.formats.addresses import host_and_port

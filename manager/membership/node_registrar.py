@@ -15,11 +15,11 @@ from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
 from manager.control.clock_reports import ClockReports
 from manager.membership.join_listener import JoiningHost, SignedCertificate
-from manager.mesh import admission
+from manager.state.mesh import admission
+from manager.state.view import mesh_of
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.view import mesh_of
 from shoal.common.clock import Clock
 from shoal.common.cluster.join_wire import (
     CLOCK_SECONDS,

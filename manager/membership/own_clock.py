@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 
 from manager.control.clock_reports import ClockReports
 from manager.membership.own_certificates import OwnCertificates
-from manager.view import View
+from manager.state.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.host.host_problems import HostProblems

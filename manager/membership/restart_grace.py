@@ -15,8 +15,6 @@ from datetime import datetime, timedelta
 import structlog
 from msgspec.structs import replace
 
-from manager.lifecycle.restarting_nodes import is_restarting
-from manager.lifecycle.unattended_tasks import is_unattended
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import (
     awaits_probe,
@@ -24,10 +22,12 @@ from manager.orchestration.orchestrator.node_health import (
     in_grace_period,
     last_heard,
 )
-from manager.serving import is_down, is_wanted_and_running
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.lifecycle.unattended_tasks import is_unattended
+from manager.state.serving import is_down, is_wanted_and_running
+from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Event, Group, Update
 from shoal.model.objects import Node

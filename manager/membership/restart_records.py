@@ -8,17 +8,17 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.lifecycle.restarting_nodes import (
+from manager.orchestration.orchestrator.node_health import awaits_probe, latest_due
+from manager.state.keyed_changes import insert
+from manager.state.lifecycle.restarting_nodes import (
     is_overdue,
     is_restarting,
     may_miss_announcements,
     recorded_restarts,
 )
-from manager.orchestration.orchestrator.node_health import awaits_probe, latest_due
+from manager.state.view import View
 from manager.store.commit import Commit
-from manager.store.keyed_changes import insert
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Change, Delete, Event, Update

@@ -6,10 +6,10 @@ on the managers' clocks. A change of leader only makes them longer.
 
 import structlog
 
-from manager.mesh.topology import is_removed
+from manager.state.mesh.topology import is_removed
+from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.stalls import awake_time
 from shoal.model.changes import Delete, Event, Group
 from shoal.model.mesh import MeshMember

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from yarl import URL
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec, proxy_service
-from manager.mesh.topology import topology_of
-from manager.serving import is_down
+from manager.state.keyed_changes import put
+from manager.state.mesh.topology import topology_of
+from manager.state.serving import is_down
+from manager.state.view import View, has_mesh
 from manager.store.commit import Commit
-from manager.store.keyed_changes import put
 from manager.store.memory import Memory
-from manager.view import View, has_mesh
 from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.changes import Change, Delete, Event

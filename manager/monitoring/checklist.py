@@ -4,7 +4,7 @@ An open step is not a problem: it sends no alert, and a cluster may stay small o
 """
 
 from manager.monitoring.problems.quorum import quorum_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.checklist import ChecklistStep

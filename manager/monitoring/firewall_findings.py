@@ -5,7 +5,7 @@ from collections.abc import Container, Mapping, Sequence
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.monitoring.problems.ingress_paths import suspected_nodes
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.api.host_usage import HostUsage

@@ -12,8 +12,8 @@ import msgspec
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
-from manager.serving import is_down
-from manager.view import View
+from manager.state.serving import is_down
+from manager.state.view import View
 from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.engine_http.client_request import Request
 from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage

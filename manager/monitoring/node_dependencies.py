@@ -12,17 +12,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.ingress.traefik_service import ingress_nodes
-from manager.member_groups import groups_of_app
 from manager.monitoring.node_ties import NodeTies, Tie
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
-from manager.replicas import is_asleep
-from manager.serving import is_down
-from manager.sidecars import joined_tasks
-from manager.view import View, creation_order, is_lost, is_review_app, is_stopped
+from manager.state.member_groups import groups_of_app
+from manager.state.replicas import is_asleep
+from manager.state.serving import is_down
+from manager.state.sidecars import joined_tasks
+from manager.state.view import View, creation_order, is_lost, is_review_app, is_stopped
 from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import short_name

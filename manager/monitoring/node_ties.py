@@ -5,9 +5,6 @@ from shlex import join
 from typing import NamedTuple
 
 from manager.apps.volumes.writable_bind_advice import is_data_file
-from manager.node_fit.filters import demand_of
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.path_pins import path_rules, pins_of
 from manager.orchestration.scheduler.port_nodes import missing_addresses
@@ -15,7 +12,10 @@ from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.replication.status import why_no_failover
-from manager.view import View, adopted_volumes
+from manager.state.node_fit.filters import demand_of
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names

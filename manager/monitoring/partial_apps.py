@@ -7,7 +7,7 @@ from manager.apps.records.versions import running_rollout
 from manager.apps.status.history import services_behind
 from manager.monitoring.problems.facts import PartialApp
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.apps.journal import SpecJournal

@@ -24,8 +24,8 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
-from manager.serving import is_wanted_and_running
-from manager.view import is_lost
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import is_lost
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.model.api.problems import OF_GIT, Problem
@@ -169,7 +169,7 @@ class ProblemWatch:
         problems = diagnose(self._view, suspects, facts)
         if not any(problem.task_id or problem.id.startswith(OF_GIT) for problem in problems):
             return problems
-        from manager.stored_values import masked_problem  # not needed by an idle manager
+        from manager.apps.message_masking import masked_problem  # not needed by an idle manager
 
         return tuple(masked_problem(self._view, self._operations.sealer, p) for p in problems)
 

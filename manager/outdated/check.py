@@ -12,10 +12,10 @@ from manager.apps.state.followed_tags import Fixed, followed_tags
 from manager.control.image_logins import login_of
 from manager.control.operations import Operations
 from manager.outdated.lookups import Lookup, look_up
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import edit
 from manager.store.tables import tables_of
-from manager.view import View
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of
 from shoal.model.image_checks import AppFurtherTags, AppImageChecks, CheckResult

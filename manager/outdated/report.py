@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.rejected_images import skipped_images
 from manager.apps.records.versions import current_specs
-from manager.view import View, is_review_app
+from manager.state.view import View, is_review_app
 from shoal.model.api.outdated import ImageState, ImageStatus
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of

@@ -14,11 +14,11 @@ import structlog
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.controller_runner import Jobs
+from manager.orchestration.controller_runner import Jobs
 from manager.plugins import plan
+from manager.state.keyed_changes import put
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.stalls import awake_timeout

@@ -6,7 +6,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

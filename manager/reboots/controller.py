@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
 from manager.backup.due import seconds_until
-from manager.capabilities import has_capability
 from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns
 from manager.reboots.obstacles import is_up
 from manager.reboots.requests import ended
+from manager.state.capabilities import has_capability
+from manager.state.view import managers_in
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import managers_in
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.clock import Clock

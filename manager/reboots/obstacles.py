@@ -7,7 +7,6 @@ from shlex import quote
 
 from manager.apps.specs.member_readiness import Presence, Presences
 from manager.backup.cluster.status import backup_status
-from manager.member_groups import group_of
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,
@@ -17,8 +16,9 @@ from manager.orchestration.orchestrator.readiness import (
 )
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.replication.status import volume_statuses
-from manager.serving import gets_requests, is_down
-from manager.view import View, is_shutting_down
+from manager.state.member_groups import group_of
+from manager.state.serving import gets_requests, is_down
+from manager.state.view import View, is_shutting_down
 from shoal.model.api.replicated_volumes import VolumeState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary

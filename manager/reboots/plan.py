@@ -14,11 +14,11 @@ from manager.reboots.obstacles import (
     serves_elsewhere,
 )
 from manager.reboots.requests import boot_of, why_needed
-from manager.serving import gets_requests
-from manager.sidecars import is_living
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
+from manager.state.serving import gets_requests
+from manager.state.sidecars import is_living
+from manager.state.view import View, managers_in
 from manager.store.tables import Tables
-from manager.view import View, managers_in
 from shoal.model.api.reboots import PlannedReboot, RebootPlan
 from shoal.model.defaults import is_job, moves_start_first
 from shoal.model.ids import IdSource, NodeID

@@ -5,10 +5,10 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
-from manager.view import View, incarnation_of, machine_of
+from manager.state.capabilities import has_capability
+from manager.state.view import View, incarnation_of, machine_of
 from shoal.model.api.reboots import RebootRequest
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from manager.backup.due import next_time
 from manager.orchestration.orchestrator.clock_skew import is_before_correction
-from manager.pauses import REBOOTS
 from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.pauses import REBOOTS
+from manager.state.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.reboots import (

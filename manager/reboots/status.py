@@ -2,7 +2,7 @@
 
 from manager.reboots.requests import why_needed
 from manager.reboots.schedule import why_paused
-from manager.view import View, is_shutting_down
+from manager.state.view import View, is_shutting_down
 from shoal.model.api.reboots import RebootQueue, RebootRow, RebootStatus, ScheduledReboots
 from shoal.model.ids import NodeID
 from shoal.model.reboots import (

@@ -15,9 +15,9 @@ from manager.ingress.dns.presence import dns_presence
 from manager.orchestration.orchestrator.shutdowns import moves_are_done, tasks_in_grace
 from manager.reboots import obstacles
 from manager.reboots.requests import LIMIT, boot_of, ended, rank, refusal, why_needed
-from manager.serving import is_down
-from manager.store.keyed_changes import insert
-from manager.view import View, incarnation_of, is_shutting_down
+from manager.state.keyed_changes import insert
+from manager.state.serving import is_down
+from manager.state.view import View, incarnation_of, is_shutting_down
 from shoal.model.changes import Change, Update
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID

@@ -26,7 +26,7 @@ from manager.replication.requests import (
     services_with,
     stop_effect,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.objects import Node

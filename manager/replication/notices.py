@@ -7,7 +7,7 @@ from manager.control.replicated_volumes import new_volumes
 from manager.orchestration.scheduler.replicated_volumes import exists
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.replication.requests import pending_request, plain_nodes, services_with
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.shoal_labels import COPIES as COPIES_LABEL
 from shoal.model.spec.service import ServiceSpec

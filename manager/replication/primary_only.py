@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from shlex import quote
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume

@@ -10,8 +10,8 @@ from manager.orchestration.replication.groups import services_using
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume, hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.replication.status import status_of
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.api.replicated_volumes import VolumeChange, VolumeState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Delete, Group

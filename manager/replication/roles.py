@@ -18,7 +18,7 @@ from manager.replication.requests import (
     request_for,
     stop_effect,
 )
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.api.replicated_volumes import MoveRequest, PromoteRequest
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import utc_text

@@ -16,7 +16,7 @@ from manager.orchestration.replication.nodes import (
 from manager.orchestration.replication.older_copies import is_older
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.api.replicated_volumes import (
     CopyState,
     CopyStatus,

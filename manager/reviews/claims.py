@@ -6,8 +6,8 @@ from shlex import join
 from msgspec.structs import replace
 
 from manager.access.ownership import has_traces
-from manager.store.keyed_changes import put
-from manager.view import View, reviews_of
+from manager.state.keyed_changes import put
+from manager.state.view import View, reviews_of
 from shoal.model.apps.settings import check_app_name
 from shoal.model.changes import Change, Update
 from shoal.model.errors import AlreadyExists, Conflict, InvalidArgument, ResourceExhausted

@@ -19,14 +19,14 @@ from manager.agents.node_requests import call_node, remove_volume
 from manager.apps.commands.removal import AppRemover
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
-from manager.controller_runner import Context
-from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.pauses import REVIEW_EXPIRY
+from manager.orchestration.controller_runner import Context
 from manager.replication.requests import pending_request, plan_removal
 from manager.reviews.claims import ending
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.pauses import REVIEW_EXPIRY
+from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.records import AppImages, AppUser, DeployerImages

@@ -9,7 +9,7 @@ from manager.control.operations import Operations
 from manager.reviews.claims import claim, settings_of
 from manager.reviews.rights import check_claim
 from manager.reviews.values import ReviewValues
-from manager.view import View, is_review_app
+from manager.state.view import View, is_review_app
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
 from shoal.model.api.review_apps import ReviewClaim, ReviewRequest
 from shoal.model.apps.versions import short_name

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from manager.access.ownership import Labelled, has_traces, owner_of
 from manager.ingress.domain_ownership import dashboard_domain, host_owners, routed_services
+from manager.state.view import View, is_review_app, with_review_apps
 from manager.store.tables import Tables
-from manager.view import View, is_review_app, with_review_apps
 from shoal.model.api.git_routes import BUILD_PATHS
 from shoal.model.api.route import Route
 from shoal.model.api.shoal_routes import APP_BINDS, APP_PLAN

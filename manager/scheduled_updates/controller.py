@@ -12,10 +12,10 @@ from manager.apps.intents.kinds import UpdateImages
 from manager.apps.records.versions import followed_version
 from manager.backup.volumes.rollout_backups import why_no_backup
 from manager.control.operations import Operations
-from manager.controller_runner import Context
+from manager.orchestration.controller_runner import Context
 from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
 from manager.scheduled_updates.decider import decide, ended, must_wait, narrowed
-from manager.sidecars import linked_specs
+from manager.state.sidecars import linked_specs
 from shoal.common.clock import Clock
 from shoal.model.api.apps import UpdateRequest
 from shoal.model.apps.updates import ScheduledUpdates, UpdateAttempt

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from manager.keyed_kinds import Lifetime, Owner, kinds_of
+from manager.state.keyed_kinds import Lifetime, Owner, kinds_of
 from manager.store import activity_log, keys
 from manager.store.codec import encode, encode_object
 from manager.store.kv import (

@@ -13,13 +13,13 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from manager.keyed_kinds import KINDS
+from manager.state.keyed_kinds import KINDS
+from manager.state.view import View
 from manager.store import keys
 from manager.store.codec import RoutesRecord, TaskRecord, decode, encode, join_task
 from manager.store.election import Leader
 from manager.store.tables import Tables
 from manager.store.unknown_fields import with_unknown_fields
-from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
 from shoal.model.errors import Internal, Unavailable

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from manager.view import NetworkUse
+from manager.state.view import NetworkUse
 from shoal.model.formats.addresses import address_to_int, family_of
 from shoal.model.ids import NetworkID, ServiceID
 from shoal.model.objects import Service, StoredObject, Task

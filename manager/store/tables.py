@@ -10,8 +10,8 @@ from datetime import datetime, timedelta
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
+from manager.state.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals, may_write
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
-from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals, may_write
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import host_ports

@@ -7,10 +7,10 @@ from contextlib import suppress
 import structlog
 
 from manager.ingress.traefik_service import proxy_tasks
-from manager.serving import is_down
+from manager.state.serving import is_down
+from manager.state.view import View
 from manager.traffic.agent_stream import FollowTraffic, NoTrafficStream
 from manager.traffic.node_load import RATE_SECONDS, SILENT_SECONDS, NodeLoad
-from manager.view import View
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from manager import pauses
+from manager.state import pauses
 
 ROOT = Path(__file__).resolve().parents[2]
 RULES = {
@@ -25,12 +25,12 @@ RULES = {
             "manager/backup/images/verification.py": "passes it a check that takes the lock",
         },
     ),
-    "add a row to manager/pauses.py, and ask that": (
+    "add a row to manager/state/pauses.py, and ask that": (
         "manager",
         r"\bawaits_take_over\(",
         {
-            "manager/pauses.py": "the table",
-            "manager/view.py": "defines it, and is below the table",
+            "manager/state/pauses.py": "the table",
+            "manager/state/view.py": "defines it, and is below the table",
             "manager/api/backups.py": "a new schedule's place may be the old cluster's",
             "manager/backup/recreation/later_definitions.py": "ends with the take-over",
             "manager/backup/recreation/recreation_report.py": "advises the take-over",
@@ -40,7 +40,7 @@ RULES = {
         "manager",
         r"is_restored=True",
         {
-            "manager/pauses.py": "the table",
+            "manager/state/pauses.py": "the table",
             "manager/backup/volume_restore/restore_job.py": "a restored volume is not paused",
         },
     ),

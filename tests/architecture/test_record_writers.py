@@ -95,7 +95,7 @@ def test_only_the_store_creates_keyed_records():
         if "Create(" in source and "shoal.model.changes" in source
         if (calls := record_creations(source))
     }
-    assert found.keys() == OTHER_CREATORS.keys(), f"use manager/store/keyed_changes.py: {found}"
+    assert found.keys() == OTHER_CREATORS.keys(), f"use manager/state/keyed_changes.py: {found}"
 
 
 @pytest.mark.parametrize(

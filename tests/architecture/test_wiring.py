@@ -12,10 +12,13 @@ ROOT = Path(__file__).resolve().parents[2]
 _FACTORY = "agent/cluster/cluster_agent_factory.py"
 _NODE_HOST = "tests/integration/agent/node_host.py"
 CALLERS = {
-    "manager.control.operations.Operations": ["manager/wiring.py"],
-    "manager.dispatcher.service.Dispatcher": ["manager/wiring.py"],
-    "manager.api.backend.Backend": ["manager/wiring.py"],
-    "manager.wiring.Environment": ["manager/active_manager.py", "tests/doubles/environment.py"],
+    "manager.control.operations.Operations": ["manager/daemon/wiring.py"],
+    "manager.dispatcher.service.Dispatcher": ["manager/daemon/wiring.py"],
+    "manager.api.backend.Backend": ["manager/daemon/wiring.py"],
+    "manager.daemon.wiring.Environment": [
+        "manager/daemon/active_manager.py",
+        "tests/doubles/environment.py",
+    ],
     "manager.apps.records.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
     "agent.loops.LoopRunner": ["agent/wiring.py"],
     "agent.cluster.current_node.CurrentNode": ["agent/wiring.py", _NODE_HOST],

@@ -2,14 +2,14 @@
 
 import random
 
-from manager.leader import PROBE_LIMIT
+from manager.daemon.leader import PROBE_LIMIT
 from manager.store.kv import Member
 from manager.store.lease import SHORT_TTL
 from tests.doubles.simulated_store import SimulatedEtcd
 
 
 class FixedPatience:
-    """Implements `manager.leader.Patience` with values that the test sets."""
+    """Implements `manager.daemon.leader.Patience` with values that the test sets."""
 
     def __init__(self) -> None:
         self.is_sole, self.ttl = False, SHORT_TTL

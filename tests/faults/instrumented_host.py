@@ -68,7 +68,7 @@ def _update_all_at_once() -> None:
 
 
 def _ignore_former_writers() -> None:
-    patch("manager.volume_writers._given_up", lambda *_: []).start()
+    patch("manager.state.writer_handover._given_up", lambda *_: []).start()
 
 
 def _go_on_without_a_drop() -> None:

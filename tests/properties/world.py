@@ -13,10 +13,10 @@ from itertools import takewhile
 import msgspec
 
 from manager.orchestration.control_loop.table import TABLE
-from manager.sidecars import joined_tasks
+from manager.state.sidecars import joined_tasks
+from manager.state.view import NO_TOTALS, NodeTotals
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import NO_TOTALS, NodeTotals
 from shoal.model.changes import Create, Delete, Event, Group
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
 from shoal.model.objects import Service, ServiceVersion, StoredObject, Task, TaskStatus

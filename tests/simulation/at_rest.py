@@ -14,9 +14,9 @@ from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.task_rules import TaskRules
 from manager.dispatcher.volumes import assigned_volumes
 from manager.ingress.delivery import IngressDelivery
-from manager.mesh.topology import Topologies
 from manager.orchestration.control_loop.table import TABLE
-from manager.view import View
+from manager.state.mesh.topology import Topologies
+from manager.state.view import View
 from shoal.model.assignment import AssignedVolumes
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Object, Service, Task

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 
 from agent.cluster.worker import Worker
-from manager.controller_runner import Controller, Scope
-from manager.controllers import CONTROLLERS
-from manager.wiring import Blueprint, ManagerParts
+from manager.daemon.controller_table import CONTROLLERS
+from manager.daemon.wiring import Blueprint, ManagerParts
+from manager.orchestration.controller_runner import Controller, Scope
 
 
 class Components(Blueprint, frozen=True, kw_only=True):

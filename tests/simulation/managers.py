@@ -13,13 +13,13 @@ from ipaddress import IPv4Address
 from msgspec.structs import replace
 
 from manager.control.operations import RandomSources
+from manager.daemon.wiring import ManagerParts
 from manager.dispatcher.assignment_sender import Write
 from manager.dispatcher.service import Requests
 from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from manager.wiring import ManagerParts
 from shoal.model.ids import NodeID
 from tests.doubles.environment import OutsideServices
 from tests.doubles.seeded_ids import SeededIds

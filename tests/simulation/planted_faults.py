@@ -24,11 +24,11 @@ from manager.orchestration.orchestrator import (
 )
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.scheduler import schedule
-from manager.serving import awaits_successor
+from manager.state.serving import awaits_successor
+from manager.state.view import NodeTotals, View
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.view import NodeTotals, View
 from proto import dispatcher_pb2
 from proto.convert import to_message
 from shoal.model.assignment import Payload, Stamp

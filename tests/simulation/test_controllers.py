@@ -8,15 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.cluster.status import backup_status
-from manager.controller_runner import Reconcile, Scope
-from manager.controllers import CONTROLLERS
+from manager.daemon.controller_table import CONTROLLERS
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.status import status_of
 from manager.ingress.traefik_service import proxy_spec
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
+from manager.orchestration.controller_runner import Reconcile, Scope
+from manager.state.view import View
 from manager.store.kv import NoSpace
-from manager.view import View
 from shoal.model.changes import Create, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID

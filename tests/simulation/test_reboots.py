@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.shutdowns import moves_are_done
-from manager.serving import gets_requests
-from manager.view import is_shutting_down
+from manager.state.serving import gets_requests
+from manager.state.view import is_shutting_down
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.shutdowns import MOVE_SECONDS, RETURN_TIME, NodeShutdown

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from manager.membership.restart_records import SETTLE_SECONDS
+from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.restarts import RESTART_LIMIT, NodeRestart

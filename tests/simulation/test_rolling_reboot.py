@@ -10,10 +10,10 @@ from typing_extensions import override
 
 from manager.orchestration.control_loop.table import TABLE
 from manager.reboots import orders, requests
+from manager.state.keyed_changes import put
+from manager.state.view import is_shutting_down
 from manager.store import keys
-from manager.store.keyed_changes import put
 from manager.store.kv import Put
-from manager.view import is_shutting_down
 from shoal.model.api.reboots import RebootRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Group

@@ -4,10 +4,10 @@ It may be stopped once a replacement has taken over, and for every reason that w
 it on a reachable node.
 """
 
-from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.view import creation_order
 from manager.store.keys import object_key
-from manager.view import creation_order
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
 from shoal.model.states import Availability, TaskState

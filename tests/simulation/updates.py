@@ -10,10 +10,10 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished, slot_key_of
-from manager.view import creation_order, machine_of
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.view import creation_order, machine_of
 from shoal.model.changes import Event
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.defaults import (

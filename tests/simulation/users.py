@@ -9,7 +9,7 @@ import msgspec
 
 from manager.control.lookup import visible_payloads
 from manager.control.services import ServiceUpdate
-from manager.view import View
+from manager.state.view import View
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
 from shoal.model.defaults import is_job

@@ -10,9 +10,9 @@ from manager.apps.plan.dry_run import Simulation
 from manager.apps.specs.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.serving import gets_requests
+from manager.state.serving import gets_requests
+from manager.state.view import View, public_addresses_of
 from manager.store.tables import Tables
-from manager.view import View, public_addresses_of
 from shoal.model.api.hosts import HostForecast, ServiceForecast
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import ingress_ports, is_job, moves_start_first

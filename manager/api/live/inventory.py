@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import is_being_deleted
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.replication.status import volume_statuses
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.hosts import NODE_DOWN, OUTDATED, REPLICATED, InventoryItem
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.ids import NodeID

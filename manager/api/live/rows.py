@@ -8,8 +8,8 @@ from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.reboots.requests import why_needed
 from manager.reboots.status import reboot_state
-from manager.serving import is_down, shown_desired_state
-from manager.view import View, contact_address_of, is_lost, public_addresses_of
+from manager.state.serving import is_down, shown_desired_state
+from manager.state.view import View, contact_address_of, is_lost, public_addresses_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.versions import app_of

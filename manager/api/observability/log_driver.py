@@ -1,6 +1,6 @@
 """Finds the services that do not use the cluster's log driver. Pure."""
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.log_driver import LogDriverStatus
 from shoal.model.spec.task import LogDriver
 

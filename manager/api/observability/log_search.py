@@ -22,7 +22,7 @@ from manager.api.observability.selection import (
     selected_services,
 )
 from manager.control.lookup import find_task
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps

@@ -2,7 +2,7 @@
 
 from manager.access.ownership import owner_of, services_of
 from manager.control.lookup import find_node
-from manager.view import View
+from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.apps.lifecycle import origin_name

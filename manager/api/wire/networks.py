@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
 from manager.api.wire.envelope import Json, envelope, instant
-from manager.view import View
+from manager.state.view import View
 from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, Node, Service, Task

@@ -3,7 +3,7 @@
 import msgspec
 
 from manager.api.wire.envelope import Json, envelope, instant
-from manager.serving import TaskCounts
+from manager.state.serving import TaskCounts
 from shoal.common.engine_http.versions import MAXIMUM, Version
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.defaults import is_job

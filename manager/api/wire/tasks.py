@@ -7,8 +7,8 @@ import msgspec
 from manager.api.wire.envelope import Json, envelope, instant
 from manager.api.wire.networks import swarm_network_json
 from manager.orchestration.orchestrator.slots import why_it_must_leave
-from manager.serving import awaits_successor, shown_desired_state
-from manager.view import View, ingress_of
+from manager.state.serving import awaits_successor, shown_desired_state
+from manager.state.view import View, ingress_of
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID
 from shoal.model.objects import ContainerStatus, NetworkAttachment, Task

@@ -12,8 +12,8 @@ from manager.apps.commands.run_spec import one_off_spec
 from manager.apps.specs.spec_entries import container_of
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
-from manager.view import View, adopted_volumes, creation_order
-from manager.volume_writers import has_started
+from manager.state.view import View, adopted_volumes, creation_order
+from manager.state.writer_handover import has_started
 from shoal.model.api.app_lifecycle import CopyRequest
 from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount

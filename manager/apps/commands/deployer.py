@@ -63,12 +63,12 @@ from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
-from manager.data_locks import check_no_swap, check_unlocked
-from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.orchestration.orchestrator.first_start_records import entering
+from manager.state.data_locks import check_no_swap, check_unlocked
+from manager.state.keyed_changes import insert
+from manager.state.keyed_kinds import PLAN_INPUTS, records_of
+from manager.state.view import View
 from manager.store.codec import encode_object
-from manager.store.keyed_changes import insert
-from manager.view import View
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock

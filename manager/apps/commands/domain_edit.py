@@ -13,7 +13,7 @@ from manager.apps.intents.kinds import ChangeDomains
 from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import current_specs
 from manager.control.operations import Operations
-from manager.view import View
+from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader
 from shoal.common.engine_http.callers import caller_is_limited

@@ -22,7 +22,7 @@ from manager.apps.networks.completion import with_networking
 from manager.apps.plan.preview import difference, text_difference
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.specs.service_specs import named
-from manager.view import View
+from manager.state.view import View
 from shoal.common.compose.without_folder import spelled_out_secrets
 from shoal.common.engine_http.masking import MASKED
 from shoal.common.masked_text import masking_errors

@@ -18,8 +18,8 @@ from manager.apps.render.refresh import Refresher
 from manager.apps.specs.spec_entries import entry_for
 from manager.apps.state.app_state import read_state
 from manager.apps.state.failed_values import judged_history
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.versions import short_name
 from shoal.model.spec.service import ServiceSpec

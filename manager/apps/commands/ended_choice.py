@@ -6,9 +6,13 @@ from shlex import quote
 from msgspec import Struct, field
 
 from manager.apps.plan.reruns import NeedsAdmin
-from manager.lifecycle.ended_services import left_to_admin, starts_with_deploy, why_not_started
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.view import View, is_stopped
+from manager.state.lifecycle.ended_services import (
+    left_to_admin,
+    starts_with_deploy,
+    why_not_started,
+)
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.objects import Service

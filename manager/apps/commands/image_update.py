@@ -17,9 +17,9 @@ from manager.apps.state.followed_tags import followed_tags
 from manager.apps.status.app import app_status
 from manager.control.image_logins import login_of
 from manager.control.operations import Operations
-from manager.store.keyed_changes import edit
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.tables import tables_of
-from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import DeployRequest, UpdateRequest, Verdict
 from shoal.model.apps.updates import ScheduledUpdates, update_command

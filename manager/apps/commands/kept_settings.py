@@ -6,9 +6,9 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import present, read_settings
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.volume_removal import AppVolumes
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import edit
-from manager.view import View
 from shoal.model.apps.settings import SettingsHold
 from shoal.model.changes import Change
 

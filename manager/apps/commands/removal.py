@@ -21,17 +21,17 @@ from manager.apps.volumes.volume_removal import (
     VolumeNodes,
     keeping_anonymous_volumes,
 )
-from manager.capabilities import managers_have
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
-from manager.data_locks import check_no_swap
-from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
-from manager.stop_times import stop_time
-from manager.store.keyed_changes import delete
-from manager.view import View, is_review_app, reviews_of
+from manager.state.capabilities import managers_have
+from manager.state.data_locks import check_no_swap
+from manager.state.keyed_changes import delete
+from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
+from manager.state.stop_times import stop_time
+from manager.state.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval, DeployEvent

@@ -15,8 +15,8 @@ from manager.apps.specs.spec_entries import container_of
 from manager.control.operations import Operations
 from manager.control.store_writer import needs_admin
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.replicas import is_asleep
-from manager.view import View, is_stopped
+from manager.state.replicas import is_asleep
+from manager.state.view import View, is_stopped
 from shoal.model.apps.project_binds import file_images
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job

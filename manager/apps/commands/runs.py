@@ -21,7 +21,7 @@ from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.readiness import trouble_of
-from manager.store.keyed_changes import insert
+from manager.state.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock

@@ -18,8 +18,8 @@ from manager.orchestration.orchestrator.readiness import (
     Readiness,
     update_state,
 )
-from manager.serving import count_tasks
-from manager.view import is_stopped
+from manager.state.serving import count_tasks
+from manager.state.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict

@@ -13,7 +13,7 @@ from manager.apps.rollout.progress import Send
 from manager.apps.state.failed_values import judged_history
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict

@@ -12,7 +12,7 @@ from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
-from manager.view import View
+from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.services import SecretChange, ServiceChange, successor_name
 from shoal.model.apps.versions import app_of

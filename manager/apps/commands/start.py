@@ -25,10 +25,10 @@ from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
 from manager.control.store_writer import needs_admin
-from manager.lifecycle.ended_services import is_server
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.replicas import is_asleep
-from manager.view import View, is_stopped
+from manager.state.lifecycle.ended_services import is_server
+from manager.state.replicas import is_asleep
+from manager.state.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict

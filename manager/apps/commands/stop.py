@@ -12,8 +12,8 @@ from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import unreachable
-from manager.stop_times import stop_limit
-from manager.view import is_stopped
+from manager.state.stop_times import stop_limit
+from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict

@@ -23,9 +23,9 @@ from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, Storing
 from manager.orchestration.orchestrator.spec_journal import entries_of, journaled, last_version
+from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.journal import Writer

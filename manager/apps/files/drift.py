@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from manager.apps.files.edits import Converted, as_deployed
-from manager.view import View
+from manager.state.view import View
 from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.compose.text_changes import ABSENT

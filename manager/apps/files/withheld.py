@@ -17,7 +17,7 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import secret_ids
 from manager.control.operations import Operations
-from manager.source_grants import held_grants
+from manager.state.source_grants import held_grants
 from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions
 from shoal.common.engine_http.callers import caller_is_limited, current_caller

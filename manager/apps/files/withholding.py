@@ -15,10 +15,10 @@ from manager.apps.specs.spec_entries import entry_for, environment_of, secret_id
 from manager.control.operations import Operations
 from manager.control.secrets_and_configs import secret_bytes
 from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from manager.store.draft import Draft
-from manager.store.keyed_changes import put
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.journal import Writer
 from shoal.model.apps.settings import AppSettings

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import Intent
 from manager.apps.records.git_deploys import consented_email, is_from_git
-from manager.view import View
+from manager.state.view import View
 from shoal.model.audit import Caller
 
 _Intent = TypeVar("_Intent", bound=Intent)

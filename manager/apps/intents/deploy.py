@@ -13,7 +13,7 @@ from manager.apps.compose.file_modes import file_mode_notices, with_file_modes
 from manager.apps.intents.kinds import Deploy
 from manager.apps.records.versions import current_specs
 from manager.apps.volumes.shared_seeds import reseeded_services
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.names import service_key

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.apps.records.settings import added_domains
 from manager.ingress.port_conflicts import web_ports
-from manager.store.keyed_changes import delete, edit
-from manager.view import View
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains, label_routes, own_routes
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppService, AppSpec, references_of
 from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.intents.kinds import Edit
 from manager.apps.specs.spec_entries import with_current_payloads
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.versions import short_name
 from shoal.model.data_work import BackupRule

@@ -9,7 +9,7 @@ from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SettingKey
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.volumes.converted_binds import ConvertedBinds
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin

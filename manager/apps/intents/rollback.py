@@ -16,7 +16,7 @@ from manager.apps.volumes.shared_seeds import without_deleted_seeds
 from manager.control.lookup import visible_networks
 from manager.ingress.port_conflicts import is_web_port, ports_text
 from manager.ingress.traefik_service import proxy_service
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.apps import DataRollbackRequest, RollbackRequest
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import AppVersion, app_of, short_name

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency, in_order
 from manager.apps.records.history import History
 from manager.apps.records.versions import missing_app
-from manager.lifecycle.dependencies import stored_dependencies
-from manager.view import View
+from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import NotFound

@@ -26,10 +26,10 @@ from manager.apps.records.value_marks import with_settings_changed
 from manager.apps.records.versions import running_rollout, unwritten_services
 from manager.apps.state.app_state import AppState, ServiceRelease
 from manager.apps.state.settings import Running
+from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.autoscaling.manual import scaled_by_hand, with_autoscaling_resumed

@@ -12,12 +12,12 @@ from manager.apps.records.rejected_images import has_failed, rejected_images, sk
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import Fixed, FollowedTag
-from manager.lifecycle.first_starts import has_slow_start
 from manager.orchestration.orchestrator.rolled_back_images import (
     has_returned_to_deployed_image,
     rolled_back_images,
 )
-from manager.view import View, is_stopped
+from manager.state.lifecycle.first_starts import has_slow_start
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition

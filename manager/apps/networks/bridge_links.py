@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.specs.service_specs import named
-from manager.view import View
+from manager.state.view import View
 from shoal.model.spec.network import BRIDGE, NetworkSpec, is_alias
 from shoal.model.spec.task import NetworkAttachmentConfig
 from shoal.model.stack_labels import APP_LABEL

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.networks.bridge_links import with_bridge_links
 from manager.apps.networks.lan_routes import with_lan_routes
 from manager.apps.networks.port_ranges import with_chosen_ports
-from manager.view import View
+from manager.state.view import View
 
 
 def with_networking(view: View, app: AppSpec) -> AppSpec:

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.networks.spec_ports import ports_in, with_ports
 from manager.apps.specs.service_specs import named
-from manager.capabilities import has_capability
 from manager.control.lookup import visible_networks
-from manager.view import View
+from manager.state.capabilities import has_capability
+from manager.state.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.endpoint_options import DEFAULT_ROUTE, option_of, options_on
 from shoal.model.spec.network import NetworkSpec

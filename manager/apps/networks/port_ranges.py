@@ -13,7 +13,7 @@ from manager.apps.compose.app_spec import AppService, AppSpec, Port, PortRange
 from manager.apps.compose.port_numbers import UsedPorts, number_of, with_number
 from manager.apps.compose.ports import MAX_PORTS
 from manager.apps.networks.spec_ports import ports_in, with_ports
-from manager.view import View
+from manager.state.view import View
 from shoal.model.defaults import Mode, is_host_port, mode_of, replicas_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ingress.domain_label import INGRESS_PORTS

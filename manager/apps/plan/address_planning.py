@@ -18,8 +18,8 @@ from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.addresses import range_of_pool
 from manager.orchestration.allocator.fixed_addresses import has_chosen_subnet
 from manager.orchestration.allocator.networks import chosen_pools
-from manager.store.keyed_changes import delete, edit
-from manager.view import View
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas, scale_settings

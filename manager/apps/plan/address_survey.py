@@ -9,11 +9,11 @@ from collections.abc import Iterable, Sequence
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.serving import is_deployed_app, is_down
+from manager.state.keyed_changes import edit
+from manager.state.serving import is_deployed_app, is_down
+from manager.state.view import View
 from manager.store.commit import Commit
-from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.shoal_routes import HOST_ADDRESSES

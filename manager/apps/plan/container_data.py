@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.capabilities import has_capability
-from manager.lifecycle import container_data as rule
-from manager.view import View, is_lost
+from manager.state.capabilities import has_capability
+from manager.state.lifecycle import container_data as rule
+from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
 from shoal.model.api.shoal_routes import HOST_USAGE

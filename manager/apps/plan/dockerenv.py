@@ -12,9 +12,9 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.dockerenv_survey import Choice, Survey, withholding
-from manager.lifecycle.dockerenv import default_of
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.lifecycle.dockerenv import default_of
+from manager.state.view import View
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.dockerenv import AppDockerenv, Default, old_volume_reason
 from shoal.model.spec.service import ServiceSpec

@@ -17,9 +17,9 @@ from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.orchestrator import node_health
 from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of, waiting_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
+from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.model.api.apps import PlannedChange
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from manager.orchestration.replication.nodes import is_down, is_up
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord

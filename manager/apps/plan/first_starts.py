@@ -6,9 +6,9 @@ from manager.apps.intents.kinds import Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.capabilities import managers_have
-from manager.serving import is_deployed_app
-from manager.view import View
+from manager.state.capabilities import managers_have
+from manager.state.serving import is_deployed_app
+from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.versions import AppVersion
 from shoal.model.capabilities import Capability

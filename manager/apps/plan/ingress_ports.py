@@ -17,7 +17,7 @@ from manager.ingress.port_conflicts import (
     web_ports,
 )
 from manager.ingress.traefik_service import proxy_service
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_host_port
 from shoal.model.errors import InvalidArgument

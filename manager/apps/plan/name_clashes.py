@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NetworkID

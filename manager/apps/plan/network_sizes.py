@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Update

@@ -9,9 +9,9 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
-from manager.capabilities import capabilities_of_version
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.state.capabilities import capabilities_of_version
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.capabilities import Capability, reported_capabilities

@@ -70,7 +70,7 @@ from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.control.store_writer import needs_admin
 from manager.replication.notices import app_notices
-from manager.source_grants import granted_paths
+from manager.state.source_grants import granted_paths
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from shoal.common.clock import Clock

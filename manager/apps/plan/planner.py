@@ -48,15 +48,15 @@ from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
-from manager.member_groups import groups_of_specs, specs_after
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.state.member_groups import groups_of_specs, specs_after
+from manager.state.view import View, is_stopped
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from manager.view import View, is_stopped
 from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.member_groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot

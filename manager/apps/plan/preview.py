@@ -14,8 +14,8 @@ from manager.apps.specs.service_specs import named, resolved
 from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
+from manager.state.view import View
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.model.api.problems import Request
 from shoal.model.api.services import Preview
 from shoal.model.api.shoal_routes import SERVICE_SET_SPEC, SERVICE_VERIFY

@@ -13,8 +13,8 @@ from manager.apps.render.target import Target
 from manager.apps.state.app_state import AppState
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
-from manager.sidecars import linked_specs
-from manager.source_grants import as_job, held_grants
+from manager.state.sidecars import linked_specs
+from manager.state.source_grants import as_job, held_grants
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.apps.intents.kinds import Deploy
 from manager.apps.specs.service_risks import adopted_paths
-from manager.view import View, adopted_volumes, is_review_app
+from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin

@@ -6,8 +6,8 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.access.visible_objects import VisibleObjects
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.apps.risks import RiskyChange
 

@@ -13,7 +13,7 @@ from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.changed_options import device_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk

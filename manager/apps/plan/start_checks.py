@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import Forecast
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.model.api.apps import PlannedChange
 from shoal.model.api.host_paths import MAX_PATHS

@@ -6,7 +6,7 @@ from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names

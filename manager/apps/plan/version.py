@@ -29,8 +29,8 @@ from manager.apps.render.domains import without_domains
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import resolved
 from manager.apps.state.app_state import AppState
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.model.apps.ledger import ANSWERED, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import (

@@ -15,8 +15,8 @@ from manager.apps.render.target import Target
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.state.app_state import AppState
 from manager.control.operations import Operations
-from manager.source_grants import held_grants
-from manager.view import View
+from manager.state.source_grants import held_grants
+from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.settings import withheld_error

@@ -13,7 +13,7 @@ from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.specs.spec_entries import container_of
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.spec_journal import entries_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.ledger import AppLedger, VersionFacts
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState

@@ -1,9 +1,9 @@
 """Tells what an update of images must wait for. Pure."""
 
 from manager.apps.records.versions import running_rollout
-from manager.lifecycle.first_starts import has_slow_start
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
-from manager.view import View, is_stopped
+from manager.state.lifecycle.first_starts import has_slow_start
+from manager.state.view import View, is_stopped
 from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore
 

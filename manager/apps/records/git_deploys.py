@@ -1,8 +1,8 @@
 """How a deploy from git differs from a user's: when it waits, and what it may do. Pure."""
 
 from manager.apps.records.versions import followed_version, running_rollout
-from manager.data_locks import awaited_work
-from manager.view import View, is_stopped
+from manager.state.data_locks import awaited_work
+from manager.state.view import View, is_stopped
 from shoal.model.audit import Caller
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp

@@ -10,9 +10,9 @@ from manager.apps.records.journal_outcomes import with_outcomes
 from manager.apps.records.overrides import with_overrides, with_overtaken
 from manager.apps.records.version_backups import kept_backups
 from manager.apps.records.versions import running_rollout, stored_versions
+from manager.state.keyed_changes import insert, put
+from manager.state.view import View
 from manager.store.codec import encode_object
-from manager.store.keyed_changes import insert, put
-from manager.view import View
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.scale import are_same_specs
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState

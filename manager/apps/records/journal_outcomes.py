@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.apps.records.history import History, Specs
 from manager.apps.records.versions import running_rollout
 from manager.orchestration.orchestrator.spec_journal import last_outcome, working_spec
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest

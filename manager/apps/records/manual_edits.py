@@ -11,8 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.specs.service_specs import without_platforms
-from manager.store import keyed_changes
-from manager.view import View
+from manager.state import keyed_changes
+from manager.state.view import View
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, FileImageEdits, ManualEdit
 from shoal.model.audit import Caller

@@ -11,7 +11,7 @@ from manager.apps.records.rollback_choice import is_after_failure
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.spec_journal import marked
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED, Attempt
 from shoal.model.apps.scale import is_same_spec

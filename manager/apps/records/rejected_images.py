@@ -11,7 +11,7 @@ from manager.orchestration.orchestrator.rolled_back_images import (
     written_images,
 )
 from manager.orchestration.orchestrator.spec_journal import entries_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion

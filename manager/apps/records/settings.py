@@ -9,9 +9,9 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from manager.control.lookup import visible_payloads
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import edit
-from manager.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains
 from shoal.model.apps.settings import AppSettings, secret_name
 from shoal.model.apps.versions import app_of

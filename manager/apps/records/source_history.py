@@ -13,9 +13,9 @@ from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.stored_compose_files import copy_for_old_managers, read_files
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import edit
-from manager.view import View
 from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion

@@ -4,10 +4,10 @@ from datetime import datetime
 
 import msgspec
 
-from manager.capabilities import managers_have
+from manager.state.capabilities import managers_have
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete, edit
-from manager.view import View
 from shoal.model.apps.compose_files import ComposeFiles, WrittenProject, app_owner
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change

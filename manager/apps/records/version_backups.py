@@ -4,8 +4,8 @@ from datetime import datetime, timedelta
 from zlib import crc32
 
 from manager.apps.records.history import History
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change
 from shoal.model.data_work import DataWork, Stage, VersionBackup, VersionBackups

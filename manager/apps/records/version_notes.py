@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from manager.apps.records.versions import current_specs
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.apps.records import Commit, VersionNote
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, UPDATES, AppVersion
 from shoal.model.audit import Caller, CallerKind, clipped

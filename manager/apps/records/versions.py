@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import (
     ENGINE_API,

@@ -24,8 +24,8 @@ from manager.apps.specs.spec_entries import container_of, secret_ids
 from manager.apps.state.app_state import AppState
 from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.manual import with_replicas

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppService
 from manager.apps.intents.kinds import ChangeDomains
 from manager.apps.render.target import Target
 from manager.ingress.port_conflicts import is_web_port, ports_text
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.domains import AddedDomain, label_routes, own_routes
 from shoal.model.apps.versions import short_name
 from shoal.model.compose.domain_key import REDIRECT_KEY

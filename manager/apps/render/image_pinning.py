@@ -20,10 +20,10 @@ from manager.apps.render.platform_notices import (
     platform_notices,
     unknown_platform_notices,
 )
-from manager.capabilities import nodes_without_image_sharing
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.source_grants import renewal_advice
-from manager.view import View, managers_in
+from manager.state.capabilities import nodes_without_image_sharing
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.source_grants import renewal_advice
+from manager.state.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.apps import DeployRequest

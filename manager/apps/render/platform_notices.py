@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
-from manager.node_fit import filters
-from manager.node_fit.nodeinfo import Load
-from manager.view import View
+from manager.state.node_fit import filters
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.node_platforms import platform_name, platform_of, supports
 from shoal.model.spec.service import ServiceSpec

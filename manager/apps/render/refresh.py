@@ -35,7 +35,7 @@ from manager.apps.specs.spec_entries import (
     with_entries,
 )
 from manager.apps.state.app_state import AppState
-from manager.view import View
+from manager.state.view import View
 from shoal.common.masked_text import masking_errors
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.names import service_key

@@ -11,7 +11,7 @@ from manager.apps.specs.spec_entries import (
     secret_ids,
     with_entries,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.errors import InvalidArgument

@@ -12,7 +12,7 @@ from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_o
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import has_open_replicas
 from manager.apps.state.app_state import AppState
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.autoscaling.settings import scale_settings

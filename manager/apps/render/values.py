@@ -19,8 +19,8 @@ from manager.apps.specs.shared_objects import Payloads
 from manager.apps.specs.spec_entries import payload_ids, secret_ids, with_payload_ids
 from manager.apps.state.app_state import AppState, read_state
 from manager.apps.state.failed_values import judged_history
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name

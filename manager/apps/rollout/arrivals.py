@@ -5,8 +5,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.store.keyed_changes import insert
-from manager.view import View
+from manager.state.keyed_changes import insert
+from manager.state.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.app_definitions import AppArrival, ArrivingServers
 from shoal.model.apps.lifecycle import ServiceStop

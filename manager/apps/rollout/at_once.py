@@ -13,14 +13,14 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.address_budget import free_addresses
 from manager.apps.specs.service_specs import can_overlap, default_update_config
-from manager.capabilities import managers_have
-from manager.member_groups import groups_of_app
 from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
-from manager.sidecars import shares_namespaces
-from manager.view import View, adopted_volumes
+from manager.state.capabilities import managers_have
+from manager.state.member_groups import groups_of_app
+from manager.state.sidecars import shares_namespaces
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.member_groups import certain_members
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import is_job, mounts_in, update_rule

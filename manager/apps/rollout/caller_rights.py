@@ -1,6 +1,6 @@
 """Ties a stored rollout to its caller's account, because it outlives the request. Pure."""
 
-from manager.view import View, with_review_apps
+from manager.state.view import View, with_review_apps
 from shoal.model.access.api import Role
 from shoal.model.access.records import SETTINGS_NAME, AppUser, OidcProvider, User, apps_of
 from shoal.model.audit import Caller

@@ -9,7 +9,7 @@ from functools import partial
 
 from manager.agents.node_queries import AskAgent
 from manager.control.operations import Operations
-from manager.controller_runner import Context
+from manager.orchestration.controller_runner import Context
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.model.rollouts import AppRollout

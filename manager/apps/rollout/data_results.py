@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
 from manager.apps.records.version_backups import backups_of
-from manager.data_locks import way_out, work_of
-from manager.view import View
+from manager.state.data_locks import way_out, work_of
+from manager.state.view import View
 from shoal.model.api.apps import Progress
 from shoal.model.data_work import (
     DEPLOY_WAIT,

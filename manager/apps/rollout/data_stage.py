@@ -11,8 +11,8 @@ from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.data_results import failed_by
 from manager.apps.rollout.service_stops import starting
 from manager.apps.rollout.writer import RolloutWriter
-from manager.data_locks import awaited_work
-from manager.view import View, is_stopped
+from manager.state.data_locks import awaited_work
+from manager.state.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import warning_notices

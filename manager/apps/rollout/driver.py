@@ -19,7 +19,7 @@ from manager.apps.rollout.stored_steps import load, with_states
 from manager.apps.rollout.writer import RolloutWriter
 from manager.apps.state.app_records import AppRecords
 from manager.control.operations import Operations
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock

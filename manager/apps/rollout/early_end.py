@@ -8,10 +8,10 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.capabilities import managers_have
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.orchestration.orchestrator.readiness import readiness_of, update_state
-from manager.view import View
+from manager.state.capabilities import managers_have
+from manager.state.view import View
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import DEFAULT_MONITOR

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
-from manager.lifecycle.unhealthy_tasks import record_of
-from manager.member_groups import groups_of_specs, specs_after
 from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.serving import is_on_down_node, is_unhealthy
-from manager.view import View
-from manager.volume_writers import has_started
+from manager.state.lifecycle.unhealthy_tasks import record_of
+from manager.state.member_groups import groups_of_specs, specs_after
+from manager.state.serving import is_on_down_node, is_unhealthy
+from manager.state.view import View
+from manager.state.writer_handover import has_started
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
 from shoal.model.formats.wording import first_names

@@ -15,10 +15,10 @@ from manager.apps.rollout.service_stops import is_exited_server
 from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
-from manager.data_locks import awaited_work, broken_swap
 from manager.ingress.traefik_service import proxy_service
-from manager.store.keyed_changes import delete, insert, put
-from manager.view import View, is_stopped
+from manager.state.data_locks import awaited_work, broken_swap
+from manager.state.keyed_changes import delete, insert, put
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Update

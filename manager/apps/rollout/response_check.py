@@ -13,8 +13,8 @@ from manager.apps.status.app import service_status
 from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.serving import is_down
-from manager.view import View
+from manager.state.serving import is_down
+from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, failed_probes
 from shoal.common.deploy_checks.ingress_switch import await_traefik

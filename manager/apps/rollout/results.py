@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
-from manager.data_locks import work_of
-from manager.view import View
+from manager.state.data_locks import work_of
+from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep

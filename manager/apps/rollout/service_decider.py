@@ -28,8 +28,6 @@ from manager.apps.rollout.wording import failure_of, state_word, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
-from manager.lifecycle.restart_policy import ended_by_itself
-from manager.lifecycle.waiting_replicas import has_present_task
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import (
@@ -48,11 +46,13 @@ from manager.orchestration.orchestrator.slots import OutdatedTasks, has_same_tas
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
-from manager.replicas import is_asleep
-from manager.serving import count_tasks, gets_requests
-from manager.sidecars import is_healthy
-from manager.stop_times import stop_limit
-from manager.view import View
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.lifecycle.waiting_replicas import has_present_task
+from manager.state.replicas import is_asleep
+from manager.state.serving import count_tasks, gets_requests
+from manager.state.sidecars import is_healthy
+from manager.state.stop_times import stop_limit
+from manager.state.view import View
 from shoal.model.api.apps import ServiceFailure
 from shoal.model.apps.journal import Writer
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once

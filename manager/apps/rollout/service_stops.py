@@ -10,12 +10,12 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.rollout.scaling import still_updating
-from manager.lifecycle.ended_services import starts_with_deploy
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import OutdatedTasks, slot_key_of, unreachable
-from manager.store.keyed_changes import delete, put
-from manager.view import View, is_stopped
+from manager.state.keyed_changes import delete, put
+from manager.state.lifecycle.ended_services import starts_with_deploy
+from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update

@@ -36,11 +36,11 @@ from manager.orchestration.orchestrator.spec_journal import (
     undone,
 )
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.replicas import is_asleep
+from manager.state.replicas import is_asleep
+from manager.state.view import is_stopped
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited

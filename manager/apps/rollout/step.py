@@ -19,7 +19,7 @@ from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.specs.alarm import Alarm
 from manager.orchestration.orchestrator.fallback import earlier_working_spec
 from manager.orchestration.orchestrator.slots import compare_specs
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
 from shoal.model.stored_causes import Why

@@ -15,8 +15,8 @@ from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.states import Rollout, States
 from manager.apps.specs.service_watch import blaming
 from manager.control.credentials import seal_registry_auth
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.scale import is_same_spec

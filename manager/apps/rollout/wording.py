@@ -3,8 +3,8 @@
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_watch import Look
 from manager.orchestration.orchestrator.readiness import Readiness, trouble_of
-from manager.replicas import is_asleep
-from manager.view import View, is_stopped
+from manager.state.replicas import is_asleep
+from manager.state.view import View, is_stopped
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.defaults import job_schedule, runs_in_utc
 from shoal.model.objects import Service

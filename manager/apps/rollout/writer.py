@@ -17,12 +17,12 @@ from manager.apps.rollout.service_stops import is_exited_server, starting_again
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
-from manager.data_locks import awaited_work
-from manager.lifecycle.ended_services import left_to_admin
 from manager.orchestration.orchestrator.spec_journal import journaled
+from manager.state.data_locks import awaited_work
+from manager.state.keyed_changes import delete, put
+from manager.state.lifecycle.ended_services import left_to_admin
+from manager.state.view import View
 from manager.store.draft import Draft
-from manager.store.keyed_changes import delete, put
-from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.scale import is_same_spec

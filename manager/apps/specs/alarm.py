@@ -2,7 +2,7 @@
 
 from datetime import datetime, timedelta
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.objects import EPOCH
 
 NEW_LEADER_WAIT = timedelta(seconds=15)

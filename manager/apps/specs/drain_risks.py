@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from shlex import quote
 
 from manager.apps.specs.service_risks import adopted_paths
-from manager.member_groups import group_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
@@ -18,8 +17,9 @@ from manager.orchestration.scheduler.volume_groups import move_command, moving_t
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.replication.status import why_no_failover
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.member_groups import group_of
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.risks import RiskKind, RiskyChange

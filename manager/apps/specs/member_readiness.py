@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import Enum, auto
 
-from manager.lifecycle.restart_policy import ended_by_itself
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model.defaults import update_rule
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service

@@ -1,6 +1,6 @@
 """Finds the risks of one service's update, given the state of its volumes. Pure."""
 
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.risks import RiskyChange, update_risks
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec

@@ -10,8 +10,8 @@ from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.orchestration.orchestrator.slots import compare_specs
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
 from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
 from shoal.model.defaults import (

@@ -12,11 +12,6 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from manager.apps.specs.alarm import Alarm
-from manager.lifecycle.early_exits import awaited_imports, counted_exits
-from manager.lifecycle.first_starts import is_starting_slowly
-from manager.lifecycle.one_shots import SERVER_UPTIME, is_likely_job, is_on_probation
-from manager.lifecycle.restarting_nodes import restarting_nodes
-from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
     IN_PROGRESS,
@@ -37,11 +32,16 @@ from manager.orchestration.orchestrator.update_rules import is_completed_early
 from manager.orchestration.replication.nodes import copy_on, is_down
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
-from manager.serving import is_unhealthy
-from manager.start_failures import is_blamed_on_node, start_error
-from manager.stop_times import stop_time
-from manager.view import View, creation_order
-from manager.volume_writers import grace_period_end
+from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
+from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.one_shots import SERVER_UPTIME, is_likely_job, is_on_probation
+from manager.state.lifecycle.restarting_nodes import restarting_nodes
+from manager.state.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, awaits_silent_node
+from manager.state.serving import is_unhealthy
+from manager.state.start_failures import is_blamed_on_node, start_error
+from manager.state.stop_times import stop_time
+from manager.state.view import View, creation_order
+from manager.state.writer_handover import grace_period_end
 from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule

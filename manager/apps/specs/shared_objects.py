@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from manager.control.lookup import visible_networks
 from manager.control.networks import canonical_network, check_subnets, in_use, users_of
 from manager.control.secrets_and_configs import secret_bytes
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument

@@ -1,9 +1,9 @@
 """Tells users which replicas an update has left waiting for a node. Pure."""
 
-from manager.lifecycle.waiting_replicas import WaitingReplicas
 from manager.orchestration.orchestrator.slots import OutdatedTasks
-from manager.serving import gets_requests, is_down
-from manager.view import View
+from manager.state.lifecycle.waiting_replicas import WaitingReplicas
+from manager.state.serving import gets_requests, is_down
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, replicas_of
 from shoal.model.formats.wording import first_names

@@ -15,7 +15,7 @@ from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_o
 from manager.apps.state.failed_values import judged_history
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator import spec_journal
-from manager.store import keyed_changes
+from manager.state import keyed_changes
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.aio.uninterrupted import uninterrupted

@@ -22,8 +22,8 @@ from manager.apps.state.settings import (
     or_running_secrets,
 )
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.state.view import View, is_stopped
 from manager.store.encryption import Sealer
-from manager.view import View, is_stopped
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.ids import SecretID
 from shoal.model.spec.service import ServiceSpec

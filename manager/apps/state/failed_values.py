@@ -10,8 +10,8 @@ from manager.apps.records.outcomes import found_no_node
 from manager.apps.records.settings import SECRET, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import mark_of, values_in
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.canary.records import Canary

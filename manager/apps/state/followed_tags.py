@@ -14,8 +14,8 @@ from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
 from manager.apps.records.manual_edits import has_hotfix
 from manager.apps.records.source_history import SourceHistory
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of

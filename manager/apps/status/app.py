@@ -8,7 +8,6 @@ from manager.apps.status.data_activity import data_activity
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.ingress.traefik_service import active_settings
-from manager.lifecycle.ended_services import why_not_started
 from manager.orchestration.orchestrator.cron_jobs import planned_run, run_start
 from manager.orchestration.orchestrator.readiness import (
     NO_NODE,
@@ -21,10 +20,11 @@ from manager.orchestration.orchestrator.readiness import (
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
-from manager.pauses import CRON_JOBS
-from manager.replicas import is_asleep
-from manager.serving import count_tasks, is_down, is_unhealthy
-from manager.view import (
+from manager.state.lifecycle.ended_services import why_not_started
+from manager.state.pauses import CRON_JOBS
+from manager.state.replicas import is_asleep
+from manager.state.serving import count_tasks, is_down, is_unhealthy
+from manager.state.view import (
     View,
     contact_address_of,
     creation_order,

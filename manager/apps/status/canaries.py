@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.judge.harms import first_slow_bucket, slow_requests
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.route import VIEWER
 from shoal.model.apps.versions import short_name

@@ -1,7 +1,7 @@
 """Tells that a service is stopped only while a rollout replaces its app's data. Pure."""
 
-from manager.data_locks import work_of
-from manager.view import View, is_stopped
+from manager.state.data_locks import work_of
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.data_work import ROLLBACK_RUN
 from shoal.model.objects import Service

@@ -16,8 +16,8 @@ from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.front_proxies import front_proxies
 from manager.ingress.routing_table import routing_table
 from manager.ingress.status import ingress_status
-from manager.serving import is_down
-from manager.view import View, public_addresses_of
+from manager.state.serving import is_down
+from manager.state.view import View, public_addresses_of
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import caller_apps

@@ -10,7 +10,7 @@ from manager.apps.records.version_notes import note_of
 from manager.apps.records.versions import running_rollout
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.apps import HistoryBackup, HistoryEntry
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.defaults import image_of

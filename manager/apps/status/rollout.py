@@ -1,6 +1,6 @@
 """Builds the API's view of an app's stored rollout. Pure."""
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.rollouts import RolloutStatus, RolloutStep
 from shoal.model.rollouts import AppRollout
 

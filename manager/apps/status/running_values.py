@@ -5,8 +5,8 @@ from collections.abc import Container, Iterator
 from manager.apps.records.settings import VARIABLE
 from manager.apps.state.app_state import read_state
 from manager.apps.state.failed_values import judged_history
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.api.app_settings import Setting
 
 

@@ -1,7 +1,7 @@
 """Builds the API's view of a service's autoscaling. Pure."""
 
-from manager.replicas import effective_replicas, is_asleep
-from manager.view import View
+from manager.state.replicas import effective_replicas, is_asleep
+from manager.state.view import View
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.api import ScalingEvent, ScalingStatus
 from shoal.model.autoscaling.records import ServiceScale

@@ -1,6 +1,6 @@
 """The stored spec versions of a service, which users can roll back to. Pure."""
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.services import SpecVersion
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound

@@ -19,8 +19,8 @@ from manager.apps.records.value_marks import failed_settings
 from manager.apps.specs.spec_entries import container_of, entry_for, environment_of
 from manager.apps.state.failed_values import judged_history
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.api.app_settings import Setting, SettingsList
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import short_name

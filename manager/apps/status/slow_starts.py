@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from manager.apps.records.history_store import read_history
 from manager.apps.records.version_backups import backups_of
-from manager.lifecycle.first_starts import started_service
-from manager.view import View
+from manager.state.lifecycle.first_starts import started_service
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.data_work import rollback_command
 from shoal.model.defaults import image_content

@@ -8,9 +8,9 @@ from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.control.operations import Operations
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.source_grants import held_grants, made_digests
-from manager.view import managers_in
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.source_grants import held_grants, made_digests
+from manager.state.view import managers_in
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.shoal_routes import IMAGE_ALLOW

@@ -6,8 +6,8 @@ from datetime import datetime
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.store.keyed_changes import delete, edit
-from manager.view import View, primary_of
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View, primary_of
 from shoal.model.apps.bind_records import AppBinds, BindVolume
 from shoal.model.apps.project_binds import bind_path, file_images
 from shoal.model.apps.versions import AppVersion, app_of

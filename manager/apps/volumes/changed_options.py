@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount, VolumeOptions

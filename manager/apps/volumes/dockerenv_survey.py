@@ -5,9 +5,9 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.capabilities import has_capability
-from manager.lifecycle.dockerenv import nodes_without_dockerenv
-from manager.view import View, is_lost
+from manager.state.capabilities import has_capability
+from manager.state.lifecycle.dockerenv import nodes_without_dockerenv
+from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model import dockerenv
 from shoal.model.api.shoal_routes import VOLUME_DOCKERENV

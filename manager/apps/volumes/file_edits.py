@@ -11,8 +11,8 @@ from manager.apps.compose.project_binds import path_below
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.capabilities import has_capability, managers_have
-from manager.view import View
+from manager.state.capabilities import has_capability, managers_have
+from manager.state.view import View
 from shoal.model.apps.project_binds import BindRoot, content_digest
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.sent_files import FileNames

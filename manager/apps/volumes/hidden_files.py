@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.serving import is_wanted_and_running
-from manager.view import View
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View
 from shoal.model.api.shoal_routes import HIDDEN_FILES
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import Mount

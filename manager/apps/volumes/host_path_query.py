@@ -7,8 +7,8 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.source_grants import granted_paths
-from manager.view import View
+from manager.state.source_grants import granted_paths
+from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState, PathSurvey
 from shoal.model.api.shoal_routes import HOST_PATHS

@@ -14,8 +14,8 @@ import structlog
 
 from manager.agents.node_queries import AskAgent
 from manager.orchestration.scheduler.anonymous_claims import pins_once_written
-from manager.serving import is_wanted_and_running
-from manager.view import View, adopted_volumes, has_one_pinned_replica
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.common.clock import monotonic
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.errors import ClusterError

@@ -11,7 +11,7 @@ from manager.apps.volumes.bind_layout import overlap
 from manager.apps.volumes.bind_volumes import bind_volumes, nodes_with
 from manager.apps.volumes.seed_states import VolumeState
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.view import View, primary_of
+from manager.state.view import View, primary_of
 from shoal.model.apps.bind_records import BindVolume
 from shoal.model.apps.project_binds import bind_path, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk

@@ -8,8 +8,8 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.volumes.bind_volumes import nodes_with
-from manager.lifecycle.restarting_nodes import counts_as_ready
-from manager.view import View
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
 from shoal.model.apps.project_binds import SeedState
 from shoal.model.objects import Node

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService
 from manager.apps.specs.service_specs import with_network_names
 from manager.apps.volumes.bind_mounts import seeds_of, with_seeds
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.spec.network import PREDEFINED_IDS

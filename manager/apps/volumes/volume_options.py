@@ -13,10 +13,10 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
-from manager.capabilities import has_capability
-from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View, adopted_volumes
+from manager.state.capabilities import has_capability
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.versions import app_of

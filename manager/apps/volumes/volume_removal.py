@@ -13,8 +13,8 @@ from manager.apps.records.version_notes import note_of
 from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
-from manager.store.keyed_changes import delete, edit
-from manager.view import View, adopted_volumes
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.apps import AppRemoval
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem

@@ -8,8 +8,8 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_claims import report_of, shared_plugins
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
-from manager.view import View
-from manager.volume_writers import has_started
+from manager.state.view import View
+from manager.state.writer_handover import has_started
 from shoal.model.api.apps import PlannedVolume, Progress
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import short_name

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from manager.backup.cluster.requested_files import wanted_files
+from manager.state.view import View
 from manager.store.kv import KV
-from manager.view import View
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig

@@ -4,8 +4,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.common.backup.file_names import parse_name
 from shoal.model.backup import SCHEDULED
 from shoal.model.changes import Change, Delete, Update

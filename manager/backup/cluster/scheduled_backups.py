@@ -12,8 +12,8 @@ from manager.backup.cluster.requested_files import noting_file
 from manager.backup.cluster.status import begun_backup, next_attempt_at
 from manager.backup.due import next_time, seconds_until
 from manager.backup.take_over import own_backups_since
+from manager.state.keyed_changes import put
 from manager.store.commit import Commit
-from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.aio.background_loops import outcome_of
 from shoal.common.clock import Clock

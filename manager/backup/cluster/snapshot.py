@@ -15,7 +15,7 @@ from itertools import islice
 import msgspec
 from msgspec.structs import replace
 
-from manager.mesh.topology import topology_of
+from manager.state.mesh.topology import topology_of
 from manager.store import keys
 from manager.store.commit import MAX_BYTES, MAX_OPS
 from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages

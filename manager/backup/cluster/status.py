@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.backup.due import CLUSTER, due_at, next_time
 from manager.backup.images.status import image_status, verification_of
 from manager.backup.take_over import PAUSED, paused_place
-from manager.view import View
+from manager.state.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
 from shoal.model.image_backups import ImageBackup
 from shoal.model.take_over import TakenOver

@@ -15,8 +15,8 @@ from manager.ca.rotation_steps import signing_ca
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.secrets_and_configs import secret_bytes
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal import __version__
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import newest_format

@@ -16,8 +16,8 @@ from manager.orchestration.scheduler.anonymous_claims import is_unpinned, new_cl
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
-from manager.store.keyed_changes import insert
-from manager.view import View, adopted_volumes
+from manager.state.keyed_changes import insert
+from manager.state.view import View, adopted_volumes
 from shoal.model.backup import HostState
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Node, Service

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
 from manager.orchestration.orchestrator.slots import by_slot, slot_key_of
-from manager.replicas import effective_replicas
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import TaskID

@@ -7,9 +7,9 @@ current keys, also of nodes that have joined since the backup.
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 
-from manager.mesh.admission import member_of
-from manager.store.keyed_changes import insert
-from manager.view import View, mesh_of
+from manager.state.keyed_changes import insert
+from manager.state.mesh.admission import member_of
+from manager.state.view import View, mesh_of
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.changes import Change, Delete
 from shoal.model.errors import FailedPrecondition

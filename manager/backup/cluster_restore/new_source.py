@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from manager.backup.storage.passphrases import is_same
 from manager.backup.storage_names import storage_name
+from manager.state.keyed_changes import delete
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete
-from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
 from shoal.model.backup_passphrases import OldPassphrases

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 
 from manager.backup.cluster_restore.survey import Survey
-from manager.view import View
+from manager.state.view import View
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import Identity
 from shoal.model.backup import HostState

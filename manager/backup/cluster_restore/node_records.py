@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.membership.force_new_cluster import new_incarnation
-from manager.view import View, managers_in
+from manager.state.view import View, managers_in
 from shoal.model.backup import HostState
 from shoal.model.changes import Change, Create, Update
 from shoal.model.ids import NodeID, TaskID

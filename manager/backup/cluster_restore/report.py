@@ -2,13 +2,13 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from manager import pauses
 from manager.backup.cluster_restore import anonymous_volumes
 from manager.backup.cluster_restore.node_records import States
 from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy
 from manager.orchestration.orchestrator.slots import OutdatedTasks
-from manager.view import View, has_mesh, is_returning
+from manager.state import pauses
+from manager.state.view import View, has_mesh, is_returning
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID

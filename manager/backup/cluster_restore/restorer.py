@@ -10,7 +10,6 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager import pauses
 from manager.backup.cluster.snapshot import Record, Snapshot, memory_of, write_records
 from manager.backup.cluster.verification import checked_snapshot
 from manager.backup.cluster_restore import (
@@ -33,17 +32,18 @@ from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
-from manager.mesh.admission import initial_records
 from manager.orchestration.orchestrator import waivers
+from manager.state import pauses
+from manager.state.keyed_changes import insert
+from manager.state.mesh.admission import initial_records
+from manager.state.view import View
 from manager.store.codec import encode, encode_object
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
-from manager.store.keyed_changes import insert
 from manager.store.keys import CLUSTER, describe_key, object_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster.advertise import follow_agent_port

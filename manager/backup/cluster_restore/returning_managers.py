@@ -13,9 +13,9 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.connector import AgentConnector
+from manager.state.view import is_returning
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import is_returning
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.tls import peer_of_transport

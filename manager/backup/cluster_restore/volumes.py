@@ -11,7 +11,7 @@ from manager.orchestration.scheduler.outdated_copies import (
     outdated_copies,
     recording,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume

@@ -22,10 +22,10 @@ from manager.backup.volumes.coverage import volumes_of_app
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import visible_networks
 from manager.control.secrets_and_configs import secret_bytes
-from manager.lifecycle.dockerenv import default_of
-from manager.lifecycle.one_shots import is_on_probation
+from manager.state.lifecycle.dockerenv import default_of
+from manager.state.lifecycle.one_shots import is_on_probation
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.apps.bind_records import BindVolume
 from shoal.model.apps.compose_files import WrittenProject

@@ -25,11 +25,11 @@ from manager.backup.definitions.definition import AppDefinition
 from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import visible_networks
 from manager.control.secrets_and_configs import secret_bytes
-from manager.node_fit import filters
-from manager.node_fit.nodeinfo import Load
+from manager.state.keyed_changes import delete, put
+from manager.state.node_fit import filters
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete, put
-from manager.view import View
 from shoal.model import constraints
 from shoal.model.app_definitions import (
     AppArrival,

@@ -36,8 +36,8 @@ from manager.backup.storage.repositories import Repositories
 from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
 from manager.backup.volumes.storages import read_saved
+from manager.state.keyed_changes import put
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
 from shoal.common.backup.restic import Snapshot
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.changes import Group

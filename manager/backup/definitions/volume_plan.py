@@ -18,10 +18,10 @@ from manager.backup.volumes.restore_targets import (
 )
 from manager.backup.volumes.selection import choose_names
 from manager.backup.volumes.volume_users import services_using
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from manager.store.draft import Draft
-from manager.store.keyed_changes import edit
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.model.api.volume_backups import RestoreState, app_command
 from shoal.model.app_definitions import RestoredPaths
 from shoal.model.changes import Create

@@ -22,7 +22,7 @@ from manager.backup.images.status import (
 from manager.backup.images.tools import ImageTools
 from manager.backup.images.verification import ImageVerifier
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.common.backup.restic import Snapshot, is_installed
 from shoal.model.backup import SCHEDULED
 from shoal.model.changes import Group

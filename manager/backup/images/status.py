@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import paused_place
-from manager.view import View, is_review_app
+from manager.state.view import View, is_review_app
 from shoal.model.apps.names import built_image_name
 from shoal.model.apps.project_binds import is_data_image, is_uploaded
 from shoal.model.apps.versions import AppVersion, VersionState, app_of, short_name

@@ -13,7 +13,7 @@ from manager.backup.storage.checks import Checks
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import MAX_MESSAGE
 from manager.backup.volumes.status import unverified_for
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED
 from shoal.model.errors import ClusterError

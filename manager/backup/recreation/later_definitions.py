@@ -25,7 +25,7 @@ from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.storages import Storages
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
-from manager.view import awaits_take_over
+from manager.state.view import awaits_take_over
 from shoal.common.backup.file_names import short_id
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock

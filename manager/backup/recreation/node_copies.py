@@ -16,7 +16,7 @@ from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service
 from shoal.model.recreation import NodeCopy, Recreation, RecreationProgress

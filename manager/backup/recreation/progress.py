@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.changes import Change
 from shoal.model.recreation import RECREATED, RecreationProgress
 

@@ -18,7 +18,7 @@ from manager.orchestration.orchestrator.readiness import (
     trouble_of,
 )
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
+from manager.state.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import AppVersion, VersionState, app_of

@@ -21,7 +21,7 @@ from manager.backup.volume_restore.restore_plan import Restoration, plan_restore
 from manager.backup.volumes.catalog import Saved, up_to
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.state.view import View
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.apps.lifecycle import ServiceStop

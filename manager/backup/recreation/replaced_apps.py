@@ -11,8 +11,8 @@ from manager.backup.recreation.old_nodes import former_name, is_old, old_id, old
 from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.catalog import Saved
 from manager.orchestration.scheduler.volume_claims import shared_plugins
-from manager.store.keyed_changes import delete, put
-from manager.view import View, is_stopped
+from manager.state.keyed_changes import delete, put
+from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import AppVersion

@@ -9,9 +9,9 @@ from manager.backup.cluster.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
-from manager.view import View
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import (

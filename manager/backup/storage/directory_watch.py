@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import NoReturn
 
-from manager.view import View
+from manager.state.view import View
 from shoal.common.backup.directory_process import silent_directories
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.share_watch import FOR_BACKUPS, watch_shares

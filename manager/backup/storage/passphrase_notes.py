@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from manager.backup.storage_names import storage_name
-from manager.view import View
+from manager.state.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase, OldPassphrases
 from shoal.model.formats.wording import utc_text

@@ -7,9 +7,9 @@ from datetime import datetime
 
 from manager.backup.storage.passphrase_notes import FILES_STAY, old_passphrases
 from manager.backup.storage_names import storage_name
+from manager.state.keyed_changes import delete, edit, put
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import delete, edit, put
-from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, Credentials, Destination
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrase, OldPassphrases

@@ -5,7 +5,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
 from manager.backup.take_over import check_writable
-from manager.view import View
+from manager.state.view import View
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.model.backup import Credentials, Destination

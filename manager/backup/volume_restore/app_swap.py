@@ -12,9 +12,9 @@ from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import JobTools
 from manager.control.wait_until import wait_until
-from manager.data_locks import awaited_work
-from manager.stop_times import stop_limit
-from manager.view import View, is_stopped
+from manager.state.data_locks import awaited_work
+from manager.state.stop_times import stop_limit
+from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Update

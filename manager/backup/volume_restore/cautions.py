@@ -7,8 +7,8 @@ from datetime import timedelta
 
 from manager.backup.volumes.catalog import Saved, app_backups, last_good
 from manager.backup.volumes.volume_users import services_using
-from manager.member_groups import group_of
-from manager.view import View
+from manager.state.member_groups import group_of
+from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of

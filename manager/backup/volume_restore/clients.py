@@ -13,16 +13,16 @@ from manager.apps.plan.container_data import restart_risks
 from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volumes.volume_users import services_using
 from manager.control.store_writer import WriteChecks
-from manager.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.lifecycle.one_shots import is_certain_member, is_restored_server
-from manager.lifecycle.waiting_replicas import has_present_task
 from manager.orchestration.orchestrator.readiness import (
     PAUSED,
     finished_run,
     readiness_of,
     update_state,
 )
-from manager.view import View, is_stopped
+from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.state.lifecycle.one_shots import is_certain_member, is_restored_server
+from manager.state.lifecycle.waiting_replicas import has_present_task
+from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.lifecycle import is_temporary

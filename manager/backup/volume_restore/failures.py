@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.unfinished_restores import EmptyVolume, RestoreFailure, UnfinishedRestore

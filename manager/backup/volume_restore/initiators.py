@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import starting_again
 from manager.orchestration.orchestrator.readiness import finished_run, readiness_of
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.member_settings import config_setting
 from shoal.model.apps.versions import app_of

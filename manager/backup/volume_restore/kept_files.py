@@ -7,7 +7,7 @@ from manager.apps.plan.databases.switches import kept_copies, switch_for, unfini
 from manager.apps.records.history import History
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.data_upgrades import DataSwitch, KeptCopy
 from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import FailedPrecondition

@@ -12,8 +12,8 @@ from manager.control.replicated_volumes import check_managers
 from manager.control.wait_until import wait_until
 from manager.orchestration.replication import nodes
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
-from manager.store.keyed_changes import insert
-from manager.view import View
+from manager.state.keyed_changes import insert
+from manager.state.view import View
 from shoal.model.changes import Change
 from shoal.model.errors import FailedPrecondition
 from shoal.model.replication.records import ReplicatedVolume

@@ -38,8 +38,8 @@ from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.store.keyed_changes import put
-from manager.view import is_stopped, primary_of
+from manager.state.keyed_changes import put
+from manager.state.view import is_stopped, primary_of
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.data_work import ROLLBACK_RUN, KeptSnapshot

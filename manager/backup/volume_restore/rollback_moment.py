@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.records.history import History
 from manager.apps.records.version_backups import backups_of
 from manager.backup.volume_restore.kept_files import Returns
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.data_upgrades import StopSnapshots
 from shoal.model.apps.versions import AppVersion
 from shoal.model.data_work import VersionBackup

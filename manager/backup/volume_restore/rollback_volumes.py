@@ -13,7 +13,7 @@ from manager.backup.volumes.restore_targets import (
     unused_volume,
 )
 from manager.backup.volumes.volume_users import services_using
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.apps.versions import AppVersion
 from shoal.model.spec.service import ServiceSpec

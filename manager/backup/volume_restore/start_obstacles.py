@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from manager.backup.volumes.volume_users import services_using
-from manager.view import View, creation_order, is_stopped
+from manager.state.view import View, creation_order, is_stopped
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import MISSING_IMAGES, parse_cause

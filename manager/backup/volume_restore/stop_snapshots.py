@@ -15,8 +15,8 @@ from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import volumes_of_app
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.rollout_backups import kept_snapshot
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.data_upgrades import StopSnapshots
 from shoal.model.changes import Change

@@ -22,8 +22,8 @@ from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.volume_users import services_using
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.store.keyed_changes import edit, put
-from manager.view import View, is_stopped
+from manager.state.keyed_changes import edit, put
+from manager.state.view import View, is_stopped
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy

@@ -28,9 +28,6 @@ from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
 from manager.control.waking import waking
-from manager.lifecycle.early_exits import DEPENDENCY_START
-from manager.lifecycle.ended_services import is_server
-from manager.lifecycle.one_shots import is_restored_server
 from manager.orchestration.orchestrator.fallback import has_working_tasks
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.readiness import (
@@ -38,7 +35,10 @@ from manager.orchestration.orchestrator.readiness import (
     waiting_of,
 )
 from manager.orchestration.orchestrator.slots import slot_key_of
-from manager.view import is_stopped
+from manager.state.lifecycle.early_exits import DEPENDENCY_START
+from manager.state.lifecycle.ended_services import is_server
+from manager.state.lifecycle.one_shots import is_restored_server
+from manager.state.view import is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import ServiceFailure
 from shoal.model.apps.versions import app_of, short_name

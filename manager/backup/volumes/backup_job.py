@@ -38,8 +38,8 @@ from manager.backup.volumes.status import (
 )
 from manager.backup.volumes.storages import read_saved
 from manager.backup.volumes.thinning import Thinning
-from manager.store.keyed_changes import delete, edit, put
-from manager.view import View, primary_of
+from manager.state.keyed_changes import delete, edit, put
+from manager.state.view import View, primary_of
 from shoal.model.backup import MANUAL, SCHEDULED
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import image_of

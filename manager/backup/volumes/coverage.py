@@ -13,7 +13,7 @@ from manager.orchestration.scheduler.volume_claims import (
     shared_plugins,
 )
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
-from manager.view import View, adopted_volumes, is_review_app
+from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.model.api.volume_backups import UncoveredData, is_same_volume
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import object_name

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import is_job

@@ -8,9 +8,9 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume
-from manager.lifecycle.one_shots import is_restored_server
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.view import View, is_stopped
+from manager.state.lifecycle.one_shots import is_restored_server
+from manager.state.view import View, is_stopped
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
 from shoal.model.objects import Service

@@ -12,8 +12,8 @@ from datetime import datetime
 from manager.backup.due import next_time
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import RUNNING_GRACE, Schedule, record_of
-from manager.member_groups import groups_of_app
-from manager.view import View, primary_of
+from manager.state.member_groups import groups_of_app
+from manager.state.view import View, primary_of
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of
 from shoal.model.volume_backups import DUMP, VolumeBackupRecord

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from manager.backup.due import TEST, due_at
 from manager.backup.volumes.coverage import AppVolume
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreTest, RestoreTestResult, app_command
 from shoal.model.formats.wording import utc_text
 from shoal.model.objects import Service

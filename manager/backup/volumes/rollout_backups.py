@@ -14,10 +14,10 @@ from manager.backup.volumes.status import (
     record_of,
     schedule_of,
 )
-from manager.data_locks import awaited_work
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.data_locks import awaited_work
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.data_work import BackupRule, DataWork, KeptSnapshot, Stage
 from shoal.model.volume_backups import AppRestore, BackupOrder, VolumeBackupRecord

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
-from manager.store.keyed_changes import put
-from manager.view import View, is_review_app
+from manager.state.keyed_changes import put
+from manager.state.view import View, is_review_app
 from shoal.model.api.repositories import check_retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backup import SCHEDULED, BackupSchedule

@@ -21,7 +21,7 @@ from manager.backup.volumes.restore_test_state import (
     restore_test_status,
 )
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.volume_backups import (
     BackupState,
     VolumeBackup,

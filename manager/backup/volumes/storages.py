@@ -11,8 +11,8 @@ from manager.backup.storage_names import storage_name
 from manager.backup.volumes.catalog import Saved, saved_of_app
 from manager.backup.volumes.restore_targets import targets_of
 from manager.backup.volumes.status import schedule_of
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource

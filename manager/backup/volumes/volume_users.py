@@ -1,6 +1,6 @@
 """Finds the services that mount a volume. Pure."""
 
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.objects import Service
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 

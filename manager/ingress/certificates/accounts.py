@@ -13,8 +13,8 @@ from manager.ingress.certificates.acme_client import AcmeClient, Busy, Refused, 
 from manager.ingress.certificates.inventory import digest
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.records import Records
+from manager.state.keyed_changes import insert
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import new_key_pem
 from shoal.model.changes import Change

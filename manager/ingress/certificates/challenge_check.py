@@ -16,8 +16,8 @@ from yarl import URL
 from manager.ingress.dns_lookup import Resolve, resolve_addresses
 from manager.ingress.floating_ip.service import floating_ips_at
 from manager.ingress.traefik_service import ingress_nodes, is_chosen
-from manager.serving import is_down
-from manager.view import View, has_mesh, public_addresses_of
+from manager.state.serving import is_down
+from manager.state.view import View, has_mesh, public_addresses_of
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import failure_reason, read_small_body

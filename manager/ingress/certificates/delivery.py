@@ -1,8 +1,8 @@
 """Builds the certificate data for ingress nodes from certificates, orders and domains."""
 
 from manager.ingress.certificates.inventory import Inventory
+from manager.state.view import View
 from manager.store.encryption import Sealer
-from manager.view import View
 from shoal.model.ingress.certificates import CertificateDelivery, KeyPair, Source
 
 

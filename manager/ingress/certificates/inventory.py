@@ -13,7 +13,7 @@ from manager.ingress.certificates.names import is_wildcard, why_not_acme
 from manager.ingress.dns.zones import managed_names, why_no_challenges
 from manager.ingress.domain_ownership import names_for_certificates
 from manager.ingress.traefik_service import active_settings
-from manager.view import View
+from manager.state.view import View
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import (

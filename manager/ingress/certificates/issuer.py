@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 
-from manager.controller_runner import Jobs
 from manager.ingress.certificates import cluster_ca, schedule
 from manager.ingress.certificates.accounts import Accounts
 from manager.ingress.certificates.dns_hook import record_name
 from manager.ingress.certificates.inventory import CA_NAME, Inventory
 from manager.ingress.certificates.ordering import Checks, OrderAttempt
 from manager.ingress.certificates.records import Records
+from manager.orchestration.controller_runner import Jobs
+from manager.state.keyed_changes import insert, put
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import insert, put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change

@@ -33,8 +33,8 @@ from manager.ingress.certificates.pem_bundle import read_bundle
 from manager.ingress.certificates.records import NotStored, Records
 from manager.ingress.dns.challenges import ZoneCheck
 from manager.ingress.dns.zones import why_no_challenges
+from manager.state.keyed_changes import put
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable

@@ -14,9 +14,9 @@ from manager.ingress.certificates.acme_client import AcmeClient, Refused, Window
 from manager.ingress.certificates.inventory import Inventory, digest, renewal_id
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.records import Records
+from manager.state.keyed_changes import put
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.ingress.certificates.inventory import Inventory, digest, renewal_id
 from manager.ingress.certificates.names import directory_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Change, Delete, Event, Update
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source

@@ -12,8 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_chosen, proxy_service
-from manager.serving import is_down
-from manager.view import View, has_mesh, is_shutting_down, public_addresses_of
+from manager.state.serving import is_down
+from manager.state.view import View, has_mesh, is_shutting_down, public_addresses_of
 from shoal.model.formats.addresses import family_of
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZoneState, NodeAddress
 from shoal.model.objects import Node

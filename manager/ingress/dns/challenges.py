@@ -11,7 +11,7 @@ from manager.ingress.dns.outside import DnsOutside, access_of
 from manager.ingress.dns.zone_edits import challenge_name
 from manager.ingress.dns.zone_jobs import Poll
 from manager.ingress.dns.zones import state_of, zone_answering
-from manager.pauses import why_paused
+from manager.state.pauses import why_paused
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.clock import monotonic

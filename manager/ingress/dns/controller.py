@@ -8,7 +8,6 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.controller_runner import Context
 from manager.ingress.dns import addresses, pauses
 from manager.ingress.dns.outside import DnsOutside, access_of
 from manager.ingress.dns.status import wish_for
@@ -16,11 +15,12 @@ from manager.ingress.dns.zone_edits import Wish
 from manager.ingress.dns.zone_jobs import Outcome, Sync
 from manager.ingress.dns.zones import managed_names, state_of, stored_addresses
 from manager.ingress.traefik_service import ingress_nodes
-from manager.pauses import why_paused
+from manager.orchestration.controller_runner import Context
+from manager.state.keyed_changes import put
+from manager.state.pauses import why_paused
+from manager.state.view import View, has_mesh, public_addresses_of
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
 from manager.store.memory import Memory
-from manager.view import View, has_mesh, public_addresses_of
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic
 from shoal.common.error_text import printable

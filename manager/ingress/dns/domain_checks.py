@@ -4,7 +4,7 @@ import shlex
 
 from manager.ingress.dns.status import name_status
 from manager.ingress.dns.zones import name_answering
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.dns import NameState
 from shoal.model.api.domains import DnsCheck, DnsState, DomainStatus
 

@@ -1,7 +1,7 @@
 """Says when the controller of DNS records runs, without importing it. Pure."""
 
 from manager.ingress.traefik_service import is_proxy_spec
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.objects import Service, Task

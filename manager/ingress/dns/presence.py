@@ -5,8 +5,8 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.ingress.dns.zones import state_of, stored_addresses
-from manager.pauses import why_paused
-from manager.view import View, public_addresses_of
+from manager.state.pauses import why_paused
+from manager.state.view import View, public_addresses_of
 from shoal.model.ids import NodeID
 from shoal.model.ingress.dns_records import DnsZone
 from shoal.model.objects import EPOCH

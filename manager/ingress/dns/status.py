@@ -6,8 +6,8 @@ from manager.ingress.dns.addresses import CHECKING
 from manager.ingress.dns.settings import shown_url
 from manager.ingress.dns.zone_edits import Wish, WishedName
 from manager.ingress.dns.zones import state_of, stored_addresses, zone_answering
-from manager.pauses import why_paused
-from manager.view import View, floating_ip_of, public_addresses_of
+from manager.state.pauses import why_paused
+from manager.state.view import View, floating_ip_of, public_addresses_of
 from shoal.model.api.dns import DnsStatus, NameState, NameStatus, ZoneStatus
 from shoal.model.formats.addresses import family_of
 from shoal.model.ingress.certificates import CertificateOrder

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.pauses import why_paused
-from manager.view import View
+from manager.state.pauses import why_paused
+from manager.state.view import View
 from shoal.model.ingress.dns_records import (
     ADDRESSES,
     DnsAddresses,

@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 
-from manager.capabilities import has_capability
 from manager.ingress.floating_ip.service import keepalived_service
 from manager.ingress.floating_ip.status import reserved_part
-from manager.pauses import FLOATING_IP
-from manager.serving import is_down
-from manager.view import View, public_addresses_of
+from manager.state.capabilities import has_capability
+from manager.state.pauses import FLOATING_IP
+from manager.state.serving import is_down
+from manager.state.view import View, public_addresses_of
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names

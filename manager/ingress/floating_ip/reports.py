@@ -5,10 +5,10 @@ from collections.abc import Container, Iterable, Mapping
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.capabilities import has_capability
 from manager.ingress.floating_ip.status import floating_status
-from manager.serving import is_down
-from manager.view import View, floating_ip_of
+from manager.state.capabilities import has_capability
+from manager.state.serving import is_down
+from manager.state.view import View, floating_ip_of
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import FLOATING_IP_REPORT

@@ -4,9 +4,9 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
-from manager.lifecycle.restarting_nodes import is_overdue
-from manager.serving import is_down
-from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
+from manager.state.lifecycle.restarting_nodes import is_overdue
+from manager.state.serving import is_down
+from manager.state.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.changes import Event
 from shoal.model.formats.addresses import is_ip_address

@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Interface
 
-from manager.capabilities import has_capability
 from manager.ingress.floating_ip.service import (
     address_of,
     candidate_of,
@@ -11,9 +10,10 @@ from manager.ingress.floating_ip.service import (
     is_restored,
 )
 from manager.ingress.traefik_service import is_chosen
-from manager.pauses import FLOATING_IP
-from manager.serving import is_down
-from manager.view import View, creation_order, floating_ip_of
+from manager.state.capabilities import has_capability
+from manager.state.pauses import FLOATING_IP
+from manager.state.serving import is_down
+from manager.state.view import View, creation_order, floating_ip_of
 from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (

@@ -13,9 +13,9 @@ from manager.monitoring.alerts.channel_specs import HTTP, checked, destination_o
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.messages import message_of
 from manager.monitoring.alerts.rules import ALL, settings_of
+from manager.state.keyed_changes import put
 from manager.store.codec import encode
 from manager.store.commit import MAX_OPS
-from manager.store.keyed_changes import put
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.alerts import Alert, AlertChannel, AlertSilence

@@ -5,7 +5,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.monitoring.alerts.rules import RESOLVED, settings_of
-from manager.view import View, manager_contacts
+from manager.state.view import View, manager_contacts
 from shoal.common.error_text import printable
 from shoal.model.access.api import DEFAULT_PORT
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings

@@ -13,11 +13,11 @@ from functools import partial
 import structlog
 
 from manager.control.operations import Operations
-from manager.controller_runner import Context
 from manager.monitoring.alerts import records, summaries
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver, Outbox
 from manager.monitoring.alerts.rules import Tracker, settings_of, unknown_causes
+from manager.orchestration.controller_runner import Context
 from manager.store.commit import OUTCOME_SECONDS
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -7,8 +7,8 @@ import structlog
 
 from manager.monitoring.alerts.messages import Message, PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import Tracker, settings_of
-from manager.pauses import HEARTBEATS
-from manager.view import View
+from manager.state.pauses import HEARTBEATS
+from manager.state.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic

@@ -6,9 +6,9 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.monitoring.alerts.rules import Tracker
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from manager.store import activity_log, keys
-from manager.store.keyed_changes import put
-from manager.view import View
 from shoal.model.alerts import TIMERS_NAME, Alert, AlertChannel, AlertSilence, AlertTimers
 from shoal.model.audit import SHOAL, Entry
 from shoal.model.changes import Delete, Group, Record, Update

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.view import View, is_lost
+from manager.state.view import View, is_lost
 from shoal.model.alerts import (
     SETTINGS_NAME,
     Alert,

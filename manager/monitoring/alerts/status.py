@@ -3,7 +3,7 @@
 from datetime import datetime
 
 from manager.monitoring.alerts.rules import RESOLVED, is_silenced, settings_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.alerts import Alert, AlertChannel, AlertSilence
 from shoal.model.api.alerts import (
     AlertsStatus,

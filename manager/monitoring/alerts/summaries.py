@@ -8,8 +8,8 @@ from typing_extensions import override
 
 from manager.monitoring.alerts.messages import SUMMARY, Message, dashboard_url, message_of
 from manager.monitoring.alerts.rules import is_silenced
-from manager.pauses import IMAGE_CHECK
-from manager.view import View
+from manager.state.pauses import IMAGE_CHECK
+from manager.state.view import View
 from shoal.common.error_text import printable
 from shoal.model.alerts import Alert, AlertChannel
 from shoal.model.api.alerts import ChannelKind

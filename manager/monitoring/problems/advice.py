@@ -13,8 +13,8 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.orchestration.orchestrator.unhealthy_members import is_member
-from manager.serving import is_unhealthy
-from manager.view import View
+from manager.state.serving import is_unhealthy
+from manager.state.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
 from shoal.model.api.shoal_routes import NODE_SET_AVAILABILITY

@@ -6,7 +6,7 @@ from datetime import timedelta
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import SCALE_KEY, SCALE_LABEL, active_scale_settings

@@ -8,7 +8,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.services import ROLLBACK_SHOWN
 from manager.monitoring.problems.wording import capitalized, sentences
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.objects import Service

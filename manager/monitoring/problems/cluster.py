@@ -11,7 +11,7 @@ from manager.monitoring.problems.hosts import bring_back
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.view import View, is_lost
+from manager.state.view import View, is_lost
 from shoal.model.api.problems import (
     NO_QUORUM,
     TWO_MANAGERS,

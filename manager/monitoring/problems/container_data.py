@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from shlex import quote
 
-from manager.lifecycle import container_data as rule
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View, is_lost
+from manager.state.lifecycle import container_data as rule
+from manager.state.view import View, is_lost
 from shoal.model.api.problems import OUTSIDE_VOLUMES, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.settings import most_replicas

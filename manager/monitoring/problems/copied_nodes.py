@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from shlex import quote
 
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View, incarnation_of
+from manager.state.view import View, incarnation_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.node_identity import NodeHolder
 

@@ -18,8 +18,8 @@ from manager.orchestration.scheduler.movable import (
 )
 from manager.orchestration.scheduler.path_pins import pins_of
 from manager.orchestration.scheduler.volume_hosts import has_local_data
-from manager.serving import gets_requests, is_deployed_app
-from manager.view import View, is_shutting_down
+from manager.state.serving import gets_requests, is_deployed_app
+from manager.state.view import View, is_shutting_down
 from shoal.model.api.problems import ON_ONE_NODE, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of

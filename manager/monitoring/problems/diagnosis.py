@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Sequence
 
-from manager.lifecycle.first_starts import is_starting_slowly
 from manager.monitoring.problems import (
     cluster,
     definition_backups,
@@ -45,7 +44,8 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.view import View, is_lost, is_shutting_down, is_stopped
+from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from manager.ingress.dns.status import zone_status
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.pauses import DNS_RESUME_COMMAND, DNS_ZONES
-from manager.view import View
+from manager.state.pauses import DNS_RESUME_COMMAND, DNS_ZONES
+from manager.state.view import View
 from shoal.model.api.dns import NameState, NameStatus, ZoneStatus
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import DNS_RESUME

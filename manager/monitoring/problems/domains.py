@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from manager.monitoring.problems.wording import sentences
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.apps.domains import AddedDomain, AppDomains, served_domains
 from shoal.model.apps.versions import short_name

@@ -6,7 +6,7 @@ from manager.monitoring.problems.hosts import effects
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View, incarnation_of
+from manager.state.view import View, incarnation_of
 from shoal.model.api.problems import EARLIER_STATE, Action, Problem, ProblemKind, Severity
 from shoal.model.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 from shoal.model.ids import NodeID

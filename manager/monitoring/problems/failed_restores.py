@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from urllib.parse import quote
 
 from manager.backup.volumes.volume_users import services_using
-from manager.data_locks import broken_swap, way_out
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.view import View, is_stopped
+from manager.state.data_locks import broken_swap, way_out
+from manager.state.view import View, is_stopped
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.api.volume_backups import app_command
 from shoal.model.data_work import DataWork

@@ -14,8 +14,8 @@ from manager.ingress.floating_ip.service import (
 )
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
-from manager.serving import is_down
-from manager.view import View, floating_ip_of, has_mesh
+from manager.state.serving import is_down
+from manager.state.view import View, floating_ip_of, has_mesh
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ingress.floating_ip import (
     FLOATING_SERVICE,

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.causes import Cause
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.host_problems import DISK_FULL
 from shoal.model.api.problems import Severity
 from shoal.model.objects import Task

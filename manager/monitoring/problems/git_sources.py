@@ -9,8 +9,8 @@ from manager.apps.records.git_deploys import is_removed
 from manager.apps.records.versions import current_specs
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
-from manager.pauses import GIT_SOURCES
-from manager.view import View
+from manager.state.pauses import GIT_SOURCES
+from manager.state.view import View
 from shoal.model.api.git_sources import BranchState
 from shoal.model.api.problems import (
     OF_GIT,

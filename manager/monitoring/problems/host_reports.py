@@ -5,7 +5,7 @@ from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
-from manager.view import View, is_lost
+from manager.state.view import View, is_lost
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import OF_HOST, Action, Problem
 from shoal.model.objects import Node

@@ -7,8 +7,6 @@ from shlex import quote
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import proxy_service
-from manager.lifecycle.restarting_nodes import is_restarting
-from manager.lifecycle.unattended_tasks import keeps_requests
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
@@ -17,7 +15,9 @@ from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.view import View, contact_address_of, has_mesh, is_lost
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.lifecycle.unattended_tasks import keeps_requests
+from manager.state.view import View, contact_address_of, has_mesh, is_lost
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.self_test import MEMORY_REMEDY

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from manager.backup.images.status import image_status
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import BACKUP_RUN
 from shoal.model.backup import SCHEDULED

@@ -10,8 +10,8 @@ from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
-from manager.serving import gets_requests
-from manager.view import View, is_lost, is_stopped
+from manager.state.serving import gets_requests
+from manager.state.view import View, is_lost, is_stopped
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import INGRESS_ENABLE

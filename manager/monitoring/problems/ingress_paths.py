@@ -17,8 +17,8 @@ from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.wording import listed, sentences
-from manager.serving import gets_requests
-from manager.view import View, is_lost, is_shutting_down
+from manager.state.serving import gets_requests
+from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.ingress_checks import FailedCheck, Step
 from shoal.model.api.problems import OF_INGRESS_PATH, Action, Problem, ProblemKind, Severity

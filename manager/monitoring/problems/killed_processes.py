@@ -8,8 +8,8 @@ from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences, size
-from manager.serving import is_wanted_and_running
-from manager.view import View, is_lost
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View, is_lost
 from shoal.model.api.host_usage import OOM_KILL_SECONDS
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import TaskID

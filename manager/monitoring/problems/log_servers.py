@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View, is_lost
+from manager.state.view import View, is_lost
 from shoal.model.api.host_usage import FailingLogServer
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 

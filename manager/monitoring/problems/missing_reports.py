@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.wording import listed, sentences
-from manager.serving import is_wanted_and_running
-from manager.view import View, is_lost, is_shutting_down
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.api.problems import NO_REPORT, Action, Problem, ProblemKind, Severity
 
 

@@ -5,7 +5,7 @@ from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import PARTLY_UPDATED, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names

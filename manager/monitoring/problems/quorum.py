@@ -4,7 +4,7 @@ from collections.abc import Container
 
 from msgspec import Struct
 
-from manager.view import View, is_lost
+from manager.state.view import View, is_lost
 from shoal.model.ids import NodeID
 from shoal.model.store_health import is_store_down
 

@@ -5,8 +5,8 @@ from datetime import datetime, timedelta
 from shlex import join
 
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.pauses import REBOOTS
-from manager.view import View, machine_of
+from manager.state.pauses import REBOOTS
+from manager.state.view import View, machine_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import REBOOT_CANCEL
 from shoal.model.formats.wording import ago

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.replication.status import promotable_nodes, promote_command, volume_statuses
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.api.replicated_volumes import CopyState, ReplicatedVolumeStatus, VolumeState
 

@@ -6,8 +6,8 @@ from shlex import quote
 from msgspec.structs import replace
 
 from manager.monitoring.problems.wording import capitalized, sentences
-from manager.pauses import SCHEDULED_UPDATES
-from manager.view import View
+from manager.state.pauses import SCHEDULED_UPDATES
+from manager.state.view import View
 from shoal.model.api.problems import OF_UPDATE, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
 from shoal.model.apps.versions import short_name

@@ -9,7 +9,6 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,
@@ -18,8 +17,9 @@ from manager.orchestration.orchestrator.readiness import (
     update_state,
 )
 from manager.orchestration.orchestrator.slots import by_slot
-from manager.serving import gets_requests, is_unhealthy, is_wanted_and_running
-from manager.view import View, creation_order
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.serving import gets_requests, is_unhealthy, is_wanted_and_running
+from manager.state.view import View, creation_order
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.stored_causes import EXITS, HEALTH_FAILURES, Why, parse_cause

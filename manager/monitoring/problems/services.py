@@ -6,7 +6,6 @@ from shlex import quote
 
 from msgspec import Struct
 
-from manager.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
@@ -18,8 +17,9 @@ from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
 from manager.orchestration.orchestrator.unhealthy_members import is_member, why_kept
-from manager.serving import is_unhealthy
-from manager.view import View
+from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
+from manager.state.serving import is_unhealthy
+from manager.state.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of, short_name

@@ -11,7 +11,7 @@ from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.shutdowns import off_since
-from manager.view import View, is_shutting_down
+from manager.state.view import View, is_shutting_down
 from shoal.model.api.problems import SHUTDOWN, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

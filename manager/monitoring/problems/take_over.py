@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from manager.backup.take_over import OTHER_PLACE_COMMAND, paused_place, paused_work
 from manager.monitoring.problems.wording import sentences
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.formats.wording import utc_text
 from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver

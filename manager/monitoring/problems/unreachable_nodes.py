@@ -7,7 +7,7 @@ from typing import NamedTuple
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View, has_mesh, is_lost
+from manager.state.view import View, has_mesh, is_lost
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.leader_losses import RECENT, WINDOW, LeaderLosses
 

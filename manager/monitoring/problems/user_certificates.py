@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from shlex import quote
 
 from manager.ingress.certificates.status import WARN_BEFORE
-from manager.view import View
+from manager.state.view import View
 from shoal.model.access.records import OF_USER, AppUser, User, is_token
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.formats.wording import utc_text

@@ -28,7 +28,7 @@ from manager.orchestration.scheduler.volume_advice import (
     is_lost,
     kept_copy,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
 from shoal.model.api.volume_backups import (

@@ -12,7 +12,7 @@ from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import KeptCopy
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.objects import Task
 from shoal.model.stored_causes import Why, parse_cause

@@ -11,7 +11,7 @@ from functools import lru_cache
 import msgspec
 
 from manager.orchestration.allocator.fixed_addresses import reserved_addresses
-from manager.view import NetworkUse, View
+from manager.state.view import NetworkUse, View
 from shoal.model.formats.addresses import address_to_int, int_to_address, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, NetworkPool

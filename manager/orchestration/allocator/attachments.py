@@ -21,7 +21,7 @@ from manager.orchestration.allocator.fixed_addresses import (
     holders_of,
     reserved_addresses,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.formats.addresses import address_to_int, family_of, network_of
 from shoal.model.ids import IdSource, TaskID

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import address_to_int

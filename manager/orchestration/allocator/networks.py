@@ -23,8 +23,8 @@ from manager.orchestration.allocator.pools import (
     taken_by_others,
     unique_local,
 )
-from manager.store.keyed_changes import delete
-from manager.view import View
+from manager.state.keyed_changes import delete
+from manager.state.view import View
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.formats.addresses import AnyNetwork, int_to_address, network_of

@@ -27,7 +27,7 @@ from manager.orchestration.allocator.pools import (
     routes_of,
     span_of,
 )
-from manager.view import View, ingress_of
+from manager.state.view import View, ingress_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.formats.addresses import AnyNetwork, network_of
 from shoal.model.ids import IdSource

@@ -10,7 +10,7 @@ from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network
 
 from manager.orchestration.allocator.addresses import ingress_service_range
-from manager.view import View, mesh_of
+from manager.state.view import View, mesh_of
 from shoal.model.formats.addresses import AnyNetwork, address_to_int, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Cluster, Network, Node

@@ -10,7 +10,7 @@ from datetime import datetime
 
 import msgspec
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports, is_host_port, protocol_of
 from shoal.model.ids import IdSource, ServiceID

@@ -18,8 +18,8 @@ from manager.orchestration.allocator.addresses import (
     pools_by_family,
 )
 from manager.orchestration.allocator.fixed_addresses import describe_holder, holders_of
-from manager.serving import is_on_down_node
-from manager.view import View
+from manager.state.serving import is_on_down_node
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_on_host_network
 from shoal.model.endpoint_options import fixed_addresses

@@ -15,7 +15,7 @@ from manager.orchestration.allocator.addresses import (
     no_free_address,
     pools_by_family,
 )
-from manager.view import View, ingress_of
+from manager.state.view import View, ingress_of
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update

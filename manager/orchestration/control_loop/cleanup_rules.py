@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
-from manager.keyed_kinds import APP_HISTORY, OWNED, owners_of
 from manager.orchestration.control_loop import (
     service_rules,
 )
 from manager.orchestration.control_loop.wake_rules import on_change_of
-from manager.view import View
+from manager.state.keyed_kinds import APP_HISTORY, OWNED, owners_of
+from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.objects import (

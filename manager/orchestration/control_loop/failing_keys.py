@@ -11,7 +11,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from manager.view import View
+from manager.state.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.model.changes import Change, Group, Update
 from shoal.model.ids import NodeID, ServiceID, TaskID

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime

@@ -10,7 +10,7 @@ If a decider raises for a key, or its decision cannot be written, only that key 
 (`failing_keys`): the error is logged, shown in the object if it has an error field, and the key
 is retried later.
 
-`manager.wiring` runs the loop while this manager leads, and cancels it afterwards.
+`manager.daemon.wiring` runs the loop while this manager leads, and cancels it afterwards.
 """
 
 import asyncio
@@ -34,11 +34,11 @@ from manager.orchestration.control_loop.rests import REST_SECONDS, Rests
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.timers import Timers
 from manager.orchestration.control_loop.wake_rules import ALL, FindKeys, WakeRule, rules_for
-from manager.replicas import effective_replicas
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
 from manager.store.commit import Outcome
 from manager.store.draft import Draft
 from manager.store.memory import Memory
-from manager.view import View
 from shoal.common.aio.pacing import Pace
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import node_changed, task_changed
 from manager.orchestration.control_loop.wake_rules import on_change_of
-from manager.serving import is_unhealthy
-from manager.view import View
+from manager.state.serving import is_unhealthy
+from manager.state.view import View
 from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event

@@ -12,7 +12,7 @@ from manager.orchestration.control_loop import (
 )
 from manager.orchestration.control_loop.service_rules import node_changed
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.changes import Event
 from shoal.model.ids import NetworkID

@@ -8,7 +8,7 @@ from manager.orchestration.control_loop.service_rules import (
     service_or_tasks,
 )
 from manager.orchestration.control_loop.wake_rules import on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses

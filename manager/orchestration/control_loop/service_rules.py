@@ -6,8 +6,8 @@ from manager.orchestration.control_loop import (
     sidecar_rules,
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.serving import is_unhealthy
-from manager.view import View
+from manager.state.serving import is_unhealthy
+from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import node_changed, task_changed
 from manager.orchestration.control_loop.wake_rules import on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from manager.sidecars import linked_services, shares_namespaces
-from manager.view import View
+from manager.state.sidecars import linked_services, shares_namespaces
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
 

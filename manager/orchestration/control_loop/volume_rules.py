@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop import service_rules
 from manager.orchestration.control_loop.service_rules import node_changed, task_changed
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.versions import AppVersion, app_of

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.objects import Object
 

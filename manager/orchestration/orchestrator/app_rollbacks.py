@@ -15,8 +15,8 @@ from manager.orchestration.orchestrator.fallback import has_working_spec
 from manager.orchestration.orchestrator.readiness import waiting_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, is_finished
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of
-from manager.serving import is_deployed_app, is_on_down_node, is_up
-from manager.view import View, is_stopped
+from manager.state.serving import is_deployed_app, is_on_down_node, is_up
+from manager.state.view import View, is_stopped
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update

@@ -5,7 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource

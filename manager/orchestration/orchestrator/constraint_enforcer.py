@@ -12,8 +12,8 @@ from datetime import datetime
 from manager.orchestration.orchestrator import waivers
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import OutdatedTasks
-from manager.serving import kept_predecessor
-from manager.view import View, creation_order
+from manager.state.serving import kept_predecessor
+from manager.state.view import View, creation_order
 from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NodeID

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_before_correction
 from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.pauses import CRON_JOBS
-from manager.view import View, is_stopped
+from manager.state.pauses import CRON_JOBS
+from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.ids import IdSource, ServiceID

@@ -8,7 +8,7 @@ from manager.orchestration.orchestrator.spec_journal import (
     last_outcome,
     working_spec,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.defaults import mode_of

@@ -9,9 +9,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.capabilities import managers_have
-from manager.lifecycle.service_data import has_data
-from manager.lifecycle.waiting_replicas import is_absent
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
@@ -19,9 +16,12 @@ from manager.orchestration.orchestrator.readiness import (
     readiness_of,
     update_state,
 )
-from manager.serving import is_deployed_app, is_up
-from manager.store.keyed_changes import delete, edit
-from manager.view import View
+from manager.state.capabilities import managers_have
+from manager.state.keyed_changes import delete, edit
+from manager.state.lifecycle.service_data import has_data
+from manager.state.lifecycle.waiting_replicas import is_absent
+from manager.state.serving import is_deployed_app, is_up
+from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.capabilities import Capability

@@ -9,7 +9,6 @@ still runs when the node returns.
 from collections.abc import Sequence
 from datetime import datetime
 
-from manager.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
 from manager.orchestration.orchestrator import one_shots, waivers
 from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
@@ -24,7 +23,8 @@ from manager.orchestration.orchestrator.slots import (
     by_slot,
     is_finished,
 )
-from manager.view import View, is_stopped
+from manager.state.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
+from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import Constraint, first_unmet
 from shoal.model.defaults import Mode, mode_of

@@ -1,6 +1,6 @@
 """Tells on which nodes a global service runs. Pure."""
 
-from manager.view import View, is_shutting_down
+from manager.state.view import View, is_shutting_down
 from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID

@@ -10,7 +10,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability, managers_have
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
@@ -19,8 +18,9 @@ from manager.orchestration.orchestrator.slots import (
     unreachable,
     why_it_must_leave,
 )
-from manager.serving import kept_predecessor
-from manager.view import View
+from manager.state.capabilities import has_capability, managers_have
+from manager.state.serving import kept_predecessor
+from manager.state.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID, TaskID

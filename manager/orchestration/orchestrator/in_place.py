@@ -14,8 +14,8 @@ from manager.orchestration.orchestrator.image_first import can_keep, create_besi
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import is_deployed_app
-from manager.view import View
+from manager.state.serving import is_deployed_app
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update
 from shoal.model.ids import IdSource

@@ -18,8 +18,8 @@ from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
-from manager.start_failures import is_blamed_on_node
-from manager.view import View, is_stopped
+from manager.state.start_failures import is_blamed_on_node
+from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, job_schedule, job_size, mode_of

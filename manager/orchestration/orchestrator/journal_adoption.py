@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.spec_outcomes import shown_outcome
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome, SpecEntry, Writer
 from shoal.model.apps.ledger import FAILED, AppLedger, Attempt
 from shoal.model.apps.scale import is_same_spec, spec_digest

@@ -14,8 +14,8 @@ from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import SlotKey, is_finished, why_it_must_leave
 from manager.orchestration.orchestrator.start_first_pairs import can_stay, is_running
-from manager.serving import awaits_successor
-from manager.view import View, creation_order
+from manager.state.serving import awaits_successor
+from manager.state.view import View, creation_order
 from shoal.model.changes import Change, Group
 from shoal.model.objects import Node, Task
 from shoal.model.states import Availability, TaskState

@@ -12,7 +12,7 @@ from manager.orchestration.orchestrator.slots import (
     stopping,
     unreachable,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Create, Update
 from shoal.model.defaults import is_job, mounts_in
 from shoal.model.ids import IdSource, NodeID, TaskID

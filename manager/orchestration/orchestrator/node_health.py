@@ -14,9 +14,9 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.lifecycle.restarting_nodes import is_restarting
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.view import View
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
 from shoal.model.ids import IdSource, NodeID

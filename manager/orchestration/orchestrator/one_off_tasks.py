@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import why_it_must_leave
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, ServiceID

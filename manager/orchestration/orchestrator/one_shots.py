@@ -1,4 +1,4 @@
-"""Turns a service that has exited with 0 into a job, if `manager.lifecycle` says so. Pure.
+"""Turns a service that has exited with 0 into a job, if `manager.state.lifecycle` says so. Pure.
 
 The replicated and global deciders check this before they restart a task, so the command cannot
 run twice, however late a deploy notices its exit.
@@ -9,10 +9,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.lifecycle.one_shots import becomes_job, has_finished
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.orchestration.orchestrator.spec_journal import converted
-from manager.view import View
+from manager.state.lifecycle.one_shots import becomes_job, has_finished
+from manager.state.view import View
 from shoal.model.apps.one_shot import as_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, app_of

@@ -1,13 +1,13 @@
 """Deletes the records of a service, task, network or node that does not exist. Pure.
 
-`manager.keyed_kinds` declares which. The key is the owner's ID. A new leader checks all
+`manager.state.keyed_kinds` declares which. The key is the owner's ID. A new leader checks all
 records, so it also deletes those that a manager of an earlier version has left.
 """
 
 from datetime import datetime
 
-from manager.keyed_kinds import OWNED, records_of
-from manager.view import View
+from manager.state.keyed_kinds import OWNED, records_of
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Delete, Group
 from shoal.model.ids import IdSource, NetworkID, NodeID, ServiceID, TaskID
 

@@ -8,8 +8,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from manager.lifecycle.restart_policy import ended_by_itself
-from manager.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, waiting_replicas
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
@@ -19,10 +17,12 @@ from manager.orchestration.orchestrator.slots import (
     is_finished,
     why_it_must_leave,
 )
-from manager.replicas import effective_replicas
-from manager.serving import is_up
-from manager.start_failures import is_blamed_on_node
-from manager.view import View, is_stopped
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, waiting_replicas
+from manager.state.replicas import effective_replicas
+from manager.state.serving import is_up
+from manager.state.start_failures import is_blamed_on_node
+from manager.state.view import View, is_stopped
 from shoal.model.defaults import Mode, is_job, job_schedule, job_size, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState

@@ -16,10 +16,10 @@ from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
 from manager.orchestration.orchestrator.stopped_services import stop_slots
-from manager.replicas import effective_replicas, is_asleep, may_sleep
-from manager.serving import gets_requests
-from manager.sidecars import shares_namespaces
-from manager.view import View, is_stopped
+from manager.state.replicas import effective_replicas, is_asleep, may_sleep
+from manager.state.serving import gets_requests
+from manager.state.sidecars import shares_namespaces
+from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.defaults import Mode, mode_of, moves_start_first
 from shoal.model.ids import IdSource, NodeID, ServiceID

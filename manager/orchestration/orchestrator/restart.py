@@ -11,7 +11,6 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.lifecycle.restart_policy import ended_by_itself, ended_with_owner, may_restart
 from manager.orchestration.orchestrator.app_rollbacks import backoff, is_restoring
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.image_first import create_beside
@@ -35,12 +34,17 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.orchestrator.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import kept_predecessor
-from manager.sidecars import why_owner_is_gone
-from manager.start_failures import is_blamed_on_node, start_error
-from manager.stop_times import stop_limit
-from manager.view import View, creation_order, has_claimed_anonymous_volume
-from manager.volume_writers import former_writer, inherits_data
+from manager.state.lifecycle.restart_policy import (
+    ended_by_itself,
+    ended_with_owner,
+    may_restart,
+)
+from manager.state.serving import kept_predecessor
+from manager.state.sidecars import why_owner_is_gone
+from manager.state.start_failures import is_blamed_on_node, start_error
+from manager.state.stop_times import stop_limit
+from manager.state.view import View, creation_order, has_claimed_anonymous_volume
+from manager.state.writer_handover import former_writer, inherits_data
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID

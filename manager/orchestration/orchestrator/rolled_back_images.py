@@ -11,8 +11,8 @@ from datetime import datetime
 from operator import itemgetter
 
 from manager.orchestration.orchestrator.spec_journal import entries_of, newest_version, spec_of
-from manager.store.keyed_changes import delete, edit
-from manager.view import View
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View
 from shoal.model.apps.journal import Outcome, SpecEntry, Writer, journal_app
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.apps.versions import EDIT, AppVersion, VersionState

@@ -7,7 +7,7 @@ for a rollback), and the update restarts but keeps monitoring the slots already 
 
 A slot is busy until its new task runs, has ended or has missed the deadline, and then for
 `Delay`; `Parallelism` slots are busy at a time. Early exits and missed deadlines are failures.
-A slot that waits for an absent node (`manager.lifecycle.waiting_replicas`) leaves the update.
+A slot that waits for an absent node (`manager.state.lifecycle.waiting_replicas`) leaves the update.
 The service's own change is written first, so that every slot being updated is recorded; an
 entry whose task was never created is dropped later.
 """
@@ -55,8 +55,8 @@ from manager.orchestration.orchestrator.update_rules import (
     rule_of,
     starts_first,
 )
-from manager.serving import is_deployed_app, is_on_down_node, kept_predecessor
-from manager.view import View, is_stopped
+from manager.state.serving import is_deployed_app, is_on_down_node, kept_predecessor
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet

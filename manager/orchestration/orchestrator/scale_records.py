@@ -6,8 +6,8 @@ coming back when the limits change again.
 
 from datetime import datetime
 
-from manager.replicas import effective_replicas, next_record
-from manager.view import View, is_stopped
+from manager.state.replicas import effective_replicas, next_record
+from manager.state.view import View, is_stopped
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update

@@ -7,7 +7,7 @@ from datetime import datetime
 
 import msgspec
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.states import TaskState

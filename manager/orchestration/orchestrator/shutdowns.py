@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import stopping
-from manager.sidecars import is_blocked, is_living
-from manager.stop_times import stop_time
-from manager.store.keyed_changes import put
-from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
+from manager.state.keyed_changes import put
+from manager.state.sidecars import is_blocked, is_living
+from manager.state.stop_times import stop_time
+from manager.state.view import View, has_begun_shutdown, is_shutting_down, machine_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.defaults import (
     DEFAULT_STOP_GRACE,

@@ -1,6 +1,6 @@
 """Decides when a sidecar is replaced to follow its owner's new task. Pure."""
 
-from manager.sidecars import (
+from manager.state.sidecars import (
     is_blocked,
     is_healthy,
     is_living,
@@ -9,7 +9,7 @@ from manager.sidecars import (
     newer_owners,
     why_owner_is_gone,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Task

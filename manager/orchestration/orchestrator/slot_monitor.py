@@ -5,15 +5,15 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
-from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import SlotKey, awaits_reboot, slot_key_of
-from manager.serving import awaits_successor, is_unhealthy
-from manager.start_failures import is_blamed_on_node
-from manager.stop_times import stop_time
-from manager.view import View, creation_order
-from manager.volume_writers import awaits_grace_period
+from manager.state.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.serving import awaits_successor, is_unhealthy
+from manager.state.start_failures import is_blamed_on_node
+from manager.state.stop_times import stop_time
+from manager.state.view import View, creation_order
+from manager.state.writer_handover import awaits_grace_period
 from shoal.model.defaults import UpdateRule
 from shoal.model.ids import TaskID
 from shoal.model.objects import EPOCH, Task, UpdatedSlot, UpdateProgress

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from manager.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
 from manager.orchestration.orchestrator import waivers
 from manager.orchestration.orchestrator.sidecar_pairs import why_it_follows_owner
-from manager.view import View, creation_order
+from manager.state.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
+from manager.state.view import View, creation_order
 from shoal.model.constraints import without_constraints
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument

@@ -9,12 +9,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.data_locks import awaited_work
 from manager.orchestration.orchestrator.journal_adoption import guessed_entries, ledger_working
 from manager.orchestration.orchestrator.spec_outcomes import shown_outcome
+from manager.state.data_locks import awaited_work
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from manager.store.codec import encode
-from manager.store.keyed_changes import put
-from manager.view import View
 from shoal.model.apps.journal import (
     Outcome,
     SpecEntry,

@@ -2,7 +2,6 @@
 
 from datetime import datetime
 
-from manager.lifecycle.early_exits import counted_exits
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
     IN_PROGRESS,
@@ -12,8 +11,9 @@ from manager.orchestration.orchestrator.readiness import (
     update_state,
 )
 from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.replicas import is_asleep
-from manager.view import View, is_stopped
+from manager.state.lifecycle.early_exits import counted_exits
+from manager.state.replicas import is_asleep
+from manager.state.view import View, is_stopped
 from shoal.model.apps.journal import Outcome
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.objects import Service

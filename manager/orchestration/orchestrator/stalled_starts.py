@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.clock_skew import last_change_of
-from manager.start_failures import has_spare_try
-from manager.view import View
+from manager.state.start_failures import has_spare_try
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_UPDATE_DEADLINE, is_job

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.start_first_pairs import has_standby
-from manager.serving import stands_by
-from manager.view import View
+from manager.state.serving import stands_by
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR
 from shoal.model.ids import IdSource, ServiceID

@@ -15,8 +15,8 @@ from manager.orchestration.orchestrator.sidecar_pairs import (
 )
 from manager.orchestration.orchestrator.slots import slot_key_of, unreachable, why_it_must_leave
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import kept_predecessor, stands_by
-from manager.view import creation_order
+from manager.state.serving import kept_predecessor, stands_by
+from manager.state.view import creation_order
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState

@@ -9,7 +9,7 @@ from datetime import datetime
 
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import by_slot, is_finished
-from manager.view import View, is_stopped
+from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.changes import NOTHING, Decision, Delete, Group
 from shoal.model.defaults import job_schedule

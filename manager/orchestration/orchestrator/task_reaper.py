@@ -15,12 +15,12 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.keyed_kinds import APP_HISTORY, records_of
-from manager.lifecycle.restart_policy import ended_by_itself
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import by_slot
-from manager.start_failures import SPARE_TRIES, start_error
-from manager.view import View
+from manager.state.keyed_kinds import APP_HISTORY, records_of
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.start_failures import SPARE_TRIES, start_error
+from manager.state.view import View
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids

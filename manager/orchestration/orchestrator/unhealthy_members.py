@@ -11,16 +11,16 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability
-from manager.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
-from manager.member_groups import group_of
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.global_nodes import takes_tasks_now
 from manager.orchestration.orchestrator.node_health import cluster_grace_period
-from manager.replicas import effective_replicas
-from manager.serving import gets_requests, is_unhealthy
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.capabilities import has_capability
+from manager.state.keyed_changes import put
+from manager.state.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
+from manager.state.member_groups import group_of
+from manager.state.replicas import effective_replicas
+from manager.state.serving import gets_requests, is_unhealthy
+from manager.state.view import View
 from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability

@@ -2,7 +2,7 @@
 
 from manager.orchestration.orchestrator.sidecar_pairs import would_share_ports
 from manager.orchestration.orchestrator.slots import SlotKey
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
 from shoal.model.objects import Service
 from shoal.model.sidecars import network_owner

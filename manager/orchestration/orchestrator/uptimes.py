@@ -8,9 +8,9 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.lifecycle.one_shots import SERVER_UPTIME
 from manager.orchestration.orchestrator.slots import unreachable
-from manager.view import View
+from manager.state.lifecycle.one_shots import SERVER_UPTIME
+from manager.state.view import View
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.constraints import Constraint, matches, parse_all

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.orchestration.replication.nodes import copy_on, is_gone, is_up
 from manager.orchestration.replication.rules import has_usable_copy
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
-from manager.store.keyed_changes import put
-from manager.view import View, incarnation_of, is_confirmed
+from manager.state.keyed_changes import put
+from manager.state.view import View, incarnation_of, is_confirmed
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import (

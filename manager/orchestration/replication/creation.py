@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from manager.node_fit.filters import Filter
 from manager.orchestration.replication import nodes
 from manager.orchestration.replication.changes import creation
 from manager.orchestration.replication.groups import VolumeGroup, group_of
 from manager.orchestration.scheduler.replicated_volumes import volumes_to_create
 from manager.orchestration.scheduler.schedule import keep_pending, try_placement
-from manager.view import View, incarnation_of
+from manager.state.node_fit.filters import Filter
+from manager.state.view import View, incarnation_of
 from shoal.model.changes import Change, Decision, Group
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task

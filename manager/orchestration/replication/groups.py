@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.replicated_volumes import replicated
-from manager.sidecars import linked_services, shares_namespaces
-from manager.view import View
+from manager.state.sidecars import linked_services, shares_namespaces
+from manager.state.view import View
 from shoal.model.defaults import is_global
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume

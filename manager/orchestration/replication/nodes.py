@@ -2,15 +2,15 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from manager.node_fit import filters
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, adopted_volumes, managers_in
+from manager.state.node_fit import filters
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal
+from manager.state.view import View, adopted_volumes, managers_in
 from shoal.model.formats.units import format_size
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

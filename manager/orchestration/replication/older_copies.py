@@ -3,8 +3,8 @@
 from datetime import datetime
 
 from manager.orchestration.replication.nodes import copy_on
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.changes import Change
 from shoal.model.ids import NodeID
 from shoal.model.replication.history import (

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.replication import rules
 from manager.orchestration.replication.changes import change, failing, removal
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import Change, Group
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyRequest

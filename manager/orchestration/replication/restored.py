@@ -18,7 +18,7 @@ from manager.orchestration.scheduler.replicated_volumes import (
     fresh_report,
     has_plain_volume,
 )
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.replication.records import (

@@ -22,7 +22,7 @@ from manager.orchestration.replication.groups import VolumeGroup, all_groups
 from manager.orchestration.replication.primary_requests import grant
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, incarnation_of, is_confirmed, is_shutting_down
+from manager.state.view import View, incarnation_of, is_confirmed, is_shutting_down
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.replication.nodes import copy_on, has_complete_copy, is_down, is_up
 from manager.orchestration.replication.older_copies import history_of, is_older
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyRequest

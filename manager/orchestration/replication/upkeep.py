@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.replicated_volumes import (
 )
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task

@@ -18,7 +18,7 @@ from manager.orchestration.scheduler.replicated_volumes import (
     hostname_of,
 )
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.view import View, is_confirmed
+from manager.state.view import View, is_confirmed
 from shoal.model.changes import Change, Create, Decision, Delete, Group
 from shoal.model.ids import IdSource
 from shoal.model.replication.records import DEFAULT_SIZE, DiscardedCopy, Phase, ReplicatedVolume

@@ -12,8 +12,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import awaited_volumes, is_abandoned
-from manager.store.keyed_changes import insert
-from manager.view import View, adopted_volumes
+from manager.state.keyed_changes import insert
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Update

@@ -12,9 +12,9 @@ from manager.orchestration.scheduler.anonymous_claims import claim_changes
 from manager.orchestration.scheduler.outdated_copies import recording
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
-from manager.store.keyed_changes import delete, edit
-from manager.view import View, has_one_pinned_replica
-from manager.volume_writers import has_started
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View, has_one_pinned_replica
+from manager.state.writer_handover import has_started
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
 from shoal.model.ids import IdSource, ServiceID

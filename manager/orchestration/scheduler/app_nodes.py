@@ -11,9 +11,6 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from manager.member_groups import groups_of_app
-from manager.node_fit.filters import Demand
-from manager.node_fit.nodeinfo import Load
 from manager.orchestration.scheduler import port_nodes
 from manager.orchestration.scheduler.path_pins import (
     path_rules,
@@ -27,7 +24,10 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec
-from manager.view import View, is_shutting_down
+from manager.state.member_groups import groups_of_app
+from manager.state.node_fit.filters import Demand
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.view import View, is_shutting_down
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import app_of

@@ -10,8 +10,8 @@ from manager.orchestration.scheduler.volume_claims import (
     is_abandoned,
     meets_constraints,
 )
-from manager.view import View, creation_order
-from manager.volume_writers import has_started
+from manager.state.view import View, creation_order
+from manager.state.writer_handover import has_started
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update

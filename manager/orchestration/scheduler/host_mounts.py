@@ -9,8 +9,8 @@ from datetime import datetime
 from urllib.parse import quote
 
 from manager.orchestration.scheduler.volume_nodes import details_of
-from manager.store.keyed_changes import insert
-from manager.view import View
+from manager.state.keyed_changes import insert
+from manager.state.view import View
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.changes import Change, Decision, Delete, Group
 from shoal.model.ids import IdSource

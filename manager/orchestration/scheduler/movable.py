@@ -4,17 +4,17 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from manager.member_groups import group_of
-from manager.node_fit.filters import Filter, demand_of
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.move_targets import is_own_failure
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of
-from manager.sidecars import linked_services
-from manager.view import View, creation_order, is_shutting_down
+from manager.state.member_groups import group_of
+from manager.state.node_fit.filters import Filter, demand_of
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.sidecars import linked_services
+from manager.state.view import View, creation_order, is_shutting_down
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_rebalanced, mounts_in, moves_start_first

@@ -2,10 +2,10 @@
 
 from datetime import datetime
 
-from manager.node_fit.filters import Demand, Filter
-from manager.node_fit.nodeinfo import Load
-from manager.start_failures import AVOIDED_FOR, start_error
-from manager.view import View
+from manager.state.node_fit.filters import Demand, Filter
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.start_failures import AVOIDED_FOR, start_error
+from manager.state.view import View
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Task
 from shoal.model.rebalancing import Move, TaskMoves

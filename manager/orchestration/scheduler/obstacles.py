@@ -4,16 +4,16 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 
-from manager.lifecycle.waiting_replicas import is_absent
-from manager.node_fit.filters import demand_of, ready
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.serving import kept_predecessor
-from manager.view import View
+from manager.state.lifecycle.waiting_replicas import is_absent
+from manager.state.node_fit.filters import demand_of, ready
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.serving import kept_predecessor
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import Canary
 from shoal.model.ids import NodeID, TaskID

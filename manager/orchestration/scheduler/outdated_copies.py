@@ -10,8 +10,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
-from manager.store.keyed_changes import put
-from manager.view import View
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from shoal.model.changes import Change, Decision, Delete, Group, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import IdSource, NodeID

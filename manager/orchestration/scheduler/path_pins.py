@@ -6,8 +6,8 @@ from shlex import join
 
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
-from manager.view import View
-from manager.volume_writers import has_started
+from manager.state.view import View
+from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import origin_name
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps.versions import app_of

@@ -7,9 +7,9 @@ ports prefers the node that it had, since only there it sees the addresses of it
 from collections.abc import Collection, Mapping
 
 from manager.orchestration.scheduler.volume_claims import can_abandon
-from manager.serving import is_deployed_app
-from manager.start_failures import start_error
-from manager.view import View
+from manager.state.serving import is_deployed_app
+from manager.state.start_failures import start_error
+from manager.state.view import View
 from shoal.model.apps.port_addresses import AddressState, PortAddresses, node_addresses
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import Mode, endpoint_of, host_ports, mode_of

@@ -26,9 +26,9 @@ from manager.orchestration.scheduler.movable import (
 from manager.orchestration.scheduler.move_targets import has_failed, only_on
 from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.spread import label_readers
-from manager.serving import gets_requests, is_down
-from manager.store.keyed_changes import put
-from manager.view import View, is_shutting_down
+from manager.state.keyed_changes import put
+from manager.state.serving import gets_requests, is_down
+from manager.state.view import View, is_shutting_down
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task

@@ -7,7 +7,7 @@ against its own successor, nor once that successor has a node.
 from collections import Counter
 from collections.abc import Sequence
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState

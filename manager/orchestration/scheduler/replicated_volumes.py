@@ -10,7 +10,7 @@ from shlex import join
 from manager.orchestration.scheduler.volume_claims import is_abandoned, report_of
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, incarnation_of, is_confirmed
+from manager.state.view import View, incarnation_of, is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.replication.records import DiscardedCopy, Phase, ReplicatedVolume

@@ -16,14 +16,6 @@ from zlib import crc32
 
 import msgspec
 
-from manager.node_fit.filters import Demand, Filter, demand_of
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import (
-    ENOUGH_NODES,
-    explain,
-    refusal,
-    relevant_filters,
-)
 from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
 from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
 from manager.orchestration.scheduler.path_pins import placement_of, written_paths
@@ -37,10 +29,13 @@ from manager.orchestration.scheduler.volume_hosts import (
     pinned_volumes,
     why_volume_is_busy,
 )
-from manager.serving import awaits_successor, is_down, kept_predecessor
-from manager.sidecars import shares_namespaces
-from manager.start_failures import avoided_nodes
-from manager.view import View
+from manager.state.node_fit.filters import Demand, Filter, demand_of
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
+from manager.state.serving import awaits_successor, is_down, kept_predecessor
+from manager.state.sidecars import shares_namespaces
+from manager.state.start_failures import avoided_nodes
+from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID

@@ -11,13 +11,13 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.node_fit.nodeinfo import Load
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.schedule import SchedulingPass
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
-from manager.sidecars import is_living
-from manager.view import View
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.sidecars import is_living
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID

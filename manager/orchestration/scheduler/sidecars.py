@@ -10,13 +10,14 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.node_fit.filters import Demand, Filter, demand_of
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.serving import kept_predecessor
-from manager.sidecars import (
+from manager.state.keyed_changes import insert
+from manager.state.node_fit.filters import Demand, Filter, demand_of
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.serving import kept_predecessor
+from manager.state.sidecars import (
     is_living,
     joined_tasks,
     linked_specs,
@@ -24,8 +25,7 @@ from manager.sidecars import (
     slots_of,
     tasks_to_join,
 )
-from manager.store.keyed_changes import insert
-from manager.view import View
+from manager.state.view import View
 from shoal.model.access import privileges
 from shoal.model.access.records import DeployerSidecar
 from shoal.model.changes import Change, Group, Update

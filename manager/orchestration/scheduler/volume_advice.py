@@ -7,12 +7,12 @@ from datetime import datetime
 from shlex import join, quote
 from typing import NamedTuple
 
-from manager.member_groups import group_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import can_abandon, meets_constraints
-from manager.serving import is_on_down_node
-from manager.view import View
-from manager.volume_writers import has_started
+from manager.state.member_groups import group_of
+from manager.state.serving import is_on_down_node
+from manager.state.view import View
+from manager.state.writer_handover import has_started
 from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
 from shoal.model.constraints import first_unmet, label_of, parse_all
 from shoal.model.formats.wording import utc_text

@@ -13,9 +13,9 @@ from functools import cache
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
-from manager.store.keyed_changes import put
-from manager.view import View
-from manager.volume_writers import has_started
+from manager.state.keyed_changes import put
+from manager.state.view import View
+from manager.state.writer_handover import has_started
 from shoal.model import shoal_labels
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group

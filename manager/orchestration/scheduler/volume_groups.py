@@ -6,8 +6,8 @@ from shlex import join
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
-from manager.sidecars import linked_services
-from manager.view import View
+from manager.state.sidecars import linked_services
+from manager.state.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.volumes.locations import VolumeClaim

@@ -5,7 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update

@@ -34,8 +34,8 @@ from manager.orchestration.scheduler.volume_claims import (
     shared_plugins,
 )
 from manager.orchestration.scheduler.volume_holds import anonymous_volumes, why_held
-from manager.view import View, adopted_volumes, is_shutting_down
-from manager.volume_writers import former_writer
+from manager.state.view import View, adopted_volumes, is_shutting_down
+from manager.state.writer_handover import former_writer
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task

@@ -1,6 +1,6 @@
 """Looks up what nodes have reported about their volumes. Pure."""
 
-from manager.view import View
+from manager.state.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.replication.reports import NodeReplication, ReplicationReport

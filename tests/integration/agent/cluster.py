@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from manager.ca.authority import ClusterAuthority, Subject
 from manager.control.operations import RandomSources
+from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.service import ACCESS
 from manager.dispatcher.sessions import Sessions
 from manager.store.commit import Commit
@@ -18,7 +19,6 @@ from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.memory import Memory
-from manager.wiring import Blueprint, ManagerParts
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import SystemClock

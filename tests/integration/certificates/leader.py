@@ -9,7 +9,6 @@ from aiohttp import web
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.controller_runner import Context, Reconcile
 from manager.ingress.certificates.challenge_check import ChallengeCheck, Resolve
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.certificates.inventory import Inventory
@@ -20,6 +19,7 @@ from manager.ingress.certificates.status import status_of
 from manager.ingress.dns.challenges import ZoneCheck
 from manager.ingress.dns.controller import DnsRecords
 from manager.ingress.dns.outside import DnsOutside
+from manager.orchestration.controller_runner import Context, Reconcile
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put

@@ -8,7 +8,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager import pauses
 from manager.access.visible_objects import VisibleObjects
 from manager.apps.commands.image_update import update_intent
 from manager.backup.volumes.dump_services import dump_loader
@@ -17,7 +16,8 @@ from manager.control.credentials import registry_auth_of
 from manager.control.image_logins import login_of, source_login
 from manager.gateway.app_responses import confine
 from manager.outdated.check import check_apps
-from manager.source_grants import job_apps
+from manager.state import pauses
+from manager.state.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller
 from shoal.common.engine_http.error_responses import response_to
 from shoal.model.access.image_names import NameChanges

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from manager.apps.message_masking import StoredValues
 from manager.dispatcher.status import Report, StatusWriter
 from manager.monitoring import task_outputs
 from manager.monitoring.problem_watch import ProblemWatch
@@ -10,7 +11,6 @@ from manager.monitoring.problems.facts import TaskOutput
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Prefix, Put
-from manager.stored_values import StoredValues
 from shoal.model.apps.settings import AppSettings
 from shoal.model.changes import Update
 from shoal.model.errors import InvalidArgument

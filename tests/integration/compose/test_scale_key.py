@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
 from manager.apps.status.scaling import scaling_status
-from manager.replicas import rescaling
+from manager.state.replicas import rescaling
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.changes import Group
 from shoal.model.errors import InvalidArgument

@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock, patch
 
 import pytest
 
-from manager import app_controllers
 from manager.access.app_images import ImageRights
 from manager.admission.host_resources import HostResources
 from manager.api.editor.compose_files import SourceHandlers
@@ -19,6 +18,7 @@ from manager.apps.specs.spec_entries import entry_for, with_container, with_entr
 from manager.control.plan_context import current_plan
 from manager.control.services import ServiceUpdate
 from manager.control.wait_until import wait_until
+from manager.daemon import app_controllers
 from manager.store.kv import NoSpace, Put
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import VariablesChange

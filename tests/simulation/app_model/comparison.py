@@ -5,7 +5,7 @@ from datetime import timedelta
 from operator import methodcaller
 
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.view import is_stopped
+from manager.state.view import is_stopped
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import LIVE, BranchState
 from shoal.model.git.sources import GitBranch

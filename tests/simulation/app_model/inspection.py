@@ -5,8 +5,8 @@ from collections.abc import Callable
 from functools import partial
 
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.replicas import is_asleep
-from manager.view import is_stopped
+from manager.state.replicas import is_asleep
+from manager.state.view import is_stopped
 from shoal.model.api.git_sources import BranchState
 from shoal.model.git.sources import GitBranch
 from shoal.model.states import TaskState

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from manager.view import is_stopped
+from manager.state.view import is_stopped
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState

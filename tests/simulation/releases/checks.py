@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from manager.apps.plan.steps import Action
-from manager.replicas import effective_replicas
-from manager.view import View, is_stopped
+from manager.state.replicas import effective_replicas
+from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings

@@ -72,6 +72,6 @@ def test_node_that_returns_after_a_day_stops_its_orphan_first(monkeypatch):
 
 
 def test_scheduler_that_ignores_former_writers_is_detected(monkeypatch):
-    monkeypatch.setattr("manager.volume_writers._given_up", lambda *_: [])
+    monkeypatch.setattr("manager.state.writer_handover._given_up", lambda *_: [])
     history = simulate(THREE_MANAGERS, script=rename_and_roll_back)
     assert "write to one volume" in history.violations[0]

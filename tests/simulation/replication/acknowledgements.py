@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from manager.view import is_confirmed
+from manager.state.view import is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from tests.doubles.simulated_data_path import SimulatedDataPath, files_of

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from manager.view import is_confirmed
+from manager.state.view import is_confirmed
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume, VolumeRecord
 from shoal.model.replication.reports import NodeReplication

@@ -7,9 +7,9 @@ from manager.backup.cluster.snapshot import Record, write_records
 from manager.backup.cluster_restore import node_records
 from manager.backup.cluster_restore.restorer import Step, steps
 from manager.membership.force_new_cluster import new_incarnation
+from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.kv import KV, Prefix
-from manager.view import View
 from shoal.model.backup import HostState
 from shoal.model.changes import Group
 from shoal.model.ids import NodeID

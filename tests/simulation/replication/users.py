@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from manager.control.services import ServiceUpdate
-from manager.view import is_confirmed
+from manager.state.view import is_confirmed
 from shoal.model.changes import Create, Group, Update
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.ids import NodeID

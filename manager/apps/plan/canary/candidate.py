@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from manager.apps.specs.spec_entries import container_of
-from manager.replicas import effective_replicas
-from manager.serving import gets_requests
-from manager.view import View
+from manager.state.replicas import effective_replicas
+from manager.state.serving import gets_requests
+from manager.state.view import View
 from shoal.model import run_options, shoal_labels
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.names import SERVICE_NAME_LENGTH

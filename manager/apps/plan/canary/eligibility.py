@@ -5,10 +5,10 @@ from manager.apps.specs.service_specs import can_overlap
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.orchestration.orchestrator.slots import compare_specs
-from manager.replicas import is_asleep
-from manager.serving import gets_requests
-from manager.sidecars import shares_namespaces
-from manager.view import View, adopted_volumes, is_stopped
+from manager.state.replicas import is_asleep
+from manager.state.serving import gets_requests
+from manager.state.sidecars import shares_namespaces
+from manager.state.view import View, adopted_volumes, is_stopped
 from shoal.model.canary.settings import PREFIX as RELEASE_LABELS
 from shoal.model.defaults import Mode, endpoint_of, mode_of, mounts_in, replicas_of, update_rule
 from shoal.model.ingress.routes import routes_of

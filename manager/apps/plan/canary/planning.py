@@ -23,10 +23,10 @@ from manager.apps.render.target import Target
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
-from manager.lifecycle.restarting_nodes import counts_as_ready
 from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.view import View
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.common.clock import monotonic
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name

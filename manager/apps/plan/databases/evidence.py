@@ -6,7 +6,7 @@ import structlog
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.databases.findings import Place
-from manager.view import is_lost
+from manager.state.view import is_lost
 from shoal.model.api.image_launch import ImageLaunch
 from shoal.model.api.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
 from shoal.model.errors import ClusterError

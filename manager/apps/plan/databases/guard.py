@@ -6,7 +6,7 @@ from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, U
 from manager.apps.plan.databases import wording
 from manager.apps.plan.databases.findings import Effect, Findings, Transition
 from manager.apps.plan.planner import DeployPlan
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import InvalidArgument

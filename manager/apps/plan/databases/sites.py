@@ -11,7 +11,7 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.volumes.bind_volumes import nodes_with
 from manager.orchestration.scheduler.path_pins import path_rules, pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned, meets_constraints
-from manager.view import View, adopted_volumes, is_lost
+from manager.state.view import View, adopted_volumes, is_lost
 from shoal.model.defaults import mounts_in
 from shoal.model.host_paths import is_within
 from shoal.model.ids import NodeID

@@ -23,9 +23,9 @@ from manager.apps.render.target import Target
 from manager.control.credentials import registry_auth_of
 from manager.control.image_logins import caller_logins
 from manager.control.operations import Operations
+from manager.state.view import View, adopted_volumes
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of, short_name

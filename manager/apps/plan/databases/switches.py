@@ -5,10 +5,10 @@ from datetime import datetime
 from itertools import count
 
 from manager.apps.plan.databases.findings import Mismatch
-from manager.data_locks import broken_swap
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.store.keyed_changes import edit
-from manager.view import View
+from manager.state.data_locks import broken_swap
+from manager.state.keyed_changes import edit
+from manager.state.view import View
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy, MajorFiles
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of

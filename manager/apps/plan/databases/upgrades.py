@@ -13,9 +13,9 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.volumes.bind_mounts import with_mounts
-from manager.data_locks import check_unlocked
-from manager.member_groups import group_of
-from manager.view import View, adopted_volumes
+from manager.state.data_locks import check_unlocked
+from manager.state.member_groups import group_of
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.data_upgrades import UPGRADE_COMMAND, DataSwitch
 from shoal.model.apps.risks import RiskKind, RiskyChange, update_risks
 from shoal.model.apps.versions import short_name

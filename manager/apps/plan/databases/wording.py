@@ -4,7 +4,7 @@ import posixpath
 
 from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.plan.databases.servers import HOME, OLD_PGDATA
-from manager.view import is_lost
+from manager.state.view import is_lost
 from shoal.model.objects import Node
 
 _BACK_UP = "Back up the data first"

@@ -6,7 +6,7 @@ from manager.apps.plan.placement.groups import Candidate, Grouping, Link, Reason
 from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.path_needs import PathNeed
 from manager.apps.plan.placement.path_rules import node_names
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
 from shoal.model.host_paths import is_spread

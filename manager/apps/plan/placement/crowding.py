@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from manager.apps.plan.placement.members import Member
-from manager.node_fit.filters import demand_of
-from manager.view import View
+from manager.state.node_fit.filters import demand_of
+from manager.state.view import View
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.host_paths import concurrent_tasks
 

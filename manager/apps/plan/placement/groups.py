@@ -19,7 +19,7 @@ from manager.apps.plan.placement.room import Room, Usage
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, adopted_volumes, has_one_pinned_replica
+from manager.state.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.model.defaults import is_global
 from shoal.model.host_paths import (
     api_sockets,

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.room import Room
-from manager.view import View
+from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID

@@ -7,15 +7,15 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
     is_abandoned,
     meets_constraints,
 )
-from manager.view import View, creation_order
-from manager.volume_writers import has_started
+from manager.state.member_groups import groups_of_specs
+from manager.state.view import View, creation_order
+from manager.state.writer_handover import has_started
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths

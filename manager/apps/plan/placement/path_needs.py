@@ -10,7 +10,7 @@ from manager.apps.plan.placement.crowding import why_too_many
 from manager.apps.plan.placement.members import Member, nodes_using
 from manager.orchestration.scheduler.path_pins import pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned
-from manager.view import View
+from manager.state.view import View
 from shoal.model.api.host_paths import PathKind, PathState, PathSurvey
 from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.apps.versions import app_of, short_name

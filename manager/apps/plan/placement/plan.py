@@ -24,9 +24,9 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
 from manager.apps.specs.mount_summary import SUBJECTS, PathLine, merged_lines
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
+from manager.state.view import View
 from manager.store.tables import Tables
-from manager.view import View
 from shoal.model.api.host_paths import PathSurvey
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.port_addresses import AddressSurvey

@@ -17,7 +17,7 @@ from manager.orchestration.scheduler.port_nodes import is_single_with_ports
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes
 from shoal.model.api.host_paths import PathSurvey
 from shoal.model.apps.port_addresses import AddressState, AddressSurvey, node_addresses
 from shoal.model.apps.versions import short_name

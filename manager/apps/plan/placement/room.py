@@ -6,9 +6,9 @@ import msgspec
 
 from manager.apps.plan.placement.members import Member, staying_tasks
 from manager.apps.plan.steps import ServiceStep
-from manager.node_fit.filters import demand_of
-from manager.node_fit.nodeinfo import Load
-from manager.node_fit.pipeline import refusal, relevant_filters
+from manager.state.node_fit.filters import demand_of
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.model.changes import Delete

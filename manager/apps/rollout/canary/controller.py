@@ -28,13 +28,13 @@ from manager.apps.specs.service_watch import (
 )
 from manager.apps.status.canaries import uncounted_nodes, watched_of
 from manager.control.operations import Operations
-from manager.controller_runner import Jobs
+from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
 from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.serving import is_wanted_and_running
-from manager.view import View
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import Judged

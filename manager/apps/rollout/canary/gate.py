@@ -16,7 +16,7 @@ from manager.control.image_logins import kept_login
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps import ServiceFailure

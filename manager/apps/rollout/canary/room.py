@@ -1,7 +1,7 @@
 """Tells whether removing a candidate would let a waiting task start. Pure."""
 
-from manager.node_fit.nodeinfo import Load
-from manager.view import View
+from manager.state.node_fit.nodeinfo import Load
+from manager.state.view import View
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.objects import Node, Task
 from shoal.model.resources import NOTHING_RESERVED, missing_resource, reservations_of

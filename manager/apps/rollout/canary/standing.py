@@ -6,8 +6,8 @@ from manager.apps.plan.canary.eligibility import why_not_meant, why_settings_are
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.overlap_hint import with_overlap_hint
 from manager.apps.status.canaries import progress_detail
-from manager.serving import count_tasks
-from manager.view import View
+from manager.state.serving import count_tasks
+from manager.state.view import View
 from shoal.model.api.apps import ServiceFailure
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, FailedTask

@@ -3,7 +3,7 @@
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.view import View
+from manager.state.view import View
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.canary.records import FailedTask

@@ -25,7 +25,8 @@ from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.control.operations import RandomSources
-from manager.controllers import CONTROLLERS
+from manager.daemon.controller_table import CONTROLLERS
+from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.ingress.service_probes import ProbeService
 from manager.store import keys
 from manager.store.codec import encode
@@ -35,7 +36,6 @@ from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.wiring import Blueprint, ManagerParts
 from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router

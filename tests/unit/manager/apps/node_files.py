@@ -4,8 +4,8 @@ from collections import defaultdict
 from urllib.parse import parse_qs, urlsplit
 
 from manager.dispatcher.host_binds import with_host_binds
+from manager.state.view import View
 from manager.store.codec import encode
-from manager.view import View
 from shoal.model.api.host_paths import PathKind, PathState
 from shoal.model.apps.port_addresses import AddressState, node_addresses
 from shoal.model.assignment import AssignedTask

@@ -15,7 +15,7 @@ from manager.dispatcher.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
-from manager.store.keyed_changes import put
+from manager.state.keyed_changes import put
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.model.api.apps import UpdateRequest

@@ -3,8 +3,8 @@
 import asyncio
 
 from manager.dispatcher.task_rules import TaskRules
-from manager.lifecycle.app_facts import AppFacts, facts_of_app
-from manager.lifecycle.local_restarts import local_restarts
+from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
+from manager.state.lifecycle.local_restarts import local_restarts
 from manager.store.draft import Draft
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.assignment import AssignedTask, Assignments, LocalRestarts

@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.plan.planner import Planner
-from manager.member_groups import groups_of_app
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.state.member_groups import groups_of_app
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Create, Update
 from shoal.model.objects import TaskStatus

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.orchestration.orchestrator.task_reaper import KEPT_STACKS
+from manager.state.keyed_kinds import PLAN_INPUTS, records_of
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Delete

@@ -13,7 +13,7 @@ from manager.control.services import ServiceUpdate
 from manager.dispatcher.assignments import shared_assignments
 from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.ingress.backends import routed_ports
-from manager.serving import gets_requests
+from manager.state.serving import gets_requests
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.rollout.driver import Driver
-from manager.replicas import rescaling
+from manager.state.replicas import rescaling
 from manager.store import keys
 from manager.store.codec import encode, encode_object
 from manager.store.election import Candidate

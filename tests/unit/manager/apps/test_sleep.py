@@ -13,7 +13,7 @@ from manager.control.waking import Waker
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_spec, proxy_tasks
 from manager.monitoring.problems.service_state import standing_of
-from manager.replicas import is_asleep
+from manager.state.replicas import is_asleep
 from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, PermissionDenied

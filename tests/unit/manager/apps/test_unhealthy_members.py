@@ -11,7 +11,7 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
 from manager.orchestration.orchestrator import unhealthy_members
-from manager.serving import gets_requests
+from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import session_key
 from manager.store.kv import Put

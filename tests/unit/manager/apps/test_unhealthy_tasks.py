@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.dispatcher.assignments import shared_assignments
 from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.serving import gets_requests
+from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put

@@ -10,8 +10,8 @@ from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.compose.conversion import convert
 from manager.apps.volumes.changed_options import device_risks, with_changed_options
 from manager.apps.volumes.volume_options import Mismatch, changed_volumes
+from manager.state.view import View
 from manager.store.codec import encode
-from manager.view import View
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable

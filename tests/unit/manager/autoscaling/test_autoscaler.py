@@ -11,7 +11,7 @@ from manager.apps.status.scaling import scaling_status
 from manager.autoscaling.autoscaler import Autoscaler
 from manager.control.autoscaled_services import shown_replicas
 from manager.control.services import ServiceUpdate
-from manager.replicas import effective_replicas
+from manager.state.replicas import effective_replicas
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put

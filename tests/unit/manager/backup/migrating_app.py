@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.api.data_rollback import DataRollbackHandlers
 from manager.apps.commands.deployer import Deployer
 from manager.apps.records.version_backups import kept_backups
-from manager.view import is_stopped
+from manager.state.view import is_stopped
 from shoal.model.api.apps import DataRollbackRequest, DeployRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.data_work import BackupRule, DataWork

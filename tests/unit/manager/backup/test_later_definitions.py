@@ -11,9 +11,9 @@ from manager.backup.recreation.later_definitions import LaterDefinitions
 from manager.backup.recreation.recreation_report import recreation_status
 from manager.backup.recreation.recreation_steps import record_in
 from manager.backup.volumes.storages import Storages
-from manager.keyed_kinds import KINDS, Owner
+from manager.state.keyed_kinds import KINDS, Owner
+from manager.state.view import adopted_volumes, is_stopped
 from manager.store.tables import Tables
-from manager.view import adopted_volumes, is_stopped
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backup import BackupSchedule

@@ -18,9 +18,9 @@ from manager.backup.recreation.recreation_steps import (
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.storages import Storages
 from manager.orchestration.control_loop.table import TABLE
+from manager.state.view import is_stopped
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from manager.view import is_stopped
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.apps.lifecycle import ServiceStop

@@ -10,8 +10,8 @@ from manager.backup.cluster_restore.volumes import lost_disk
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.orchestrator import job_modes, replicated_mode, rolling_update
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.state.view import is_confirmed, is_returning
 from manager.store.tables import Tables
-from manager.view import is_confirmed, is_returning
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.assignment import (
     AssignedVolumes,

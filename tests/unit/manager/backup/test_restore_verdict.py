@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.rollout.service_stops import stopping
-from manager.replicas import is_asleep, rescaling
+from manager.state.replicas import is_asleep, rescaling
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import is_job

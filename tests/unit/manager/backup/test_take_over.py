@@ -18,7 +18,7 @@ from manager.backup.cluster.status import backup_status
 from manager.backup.settings.schedule import set_schedule, taking_over
 from manager.backup.volume_restore.restore_requests import restore_status
 from manager.backup.volumes.status import backup_status as volume_status
-from manager.controllers import CONTROLLERS
+from manager.daemon.controller_table import CONTROLLERS
 from manager.store.commit import Commit
 from shoal.cli.backup.volume_status import check_volumes
 from shoal.cli.client.api import UnknownRoute

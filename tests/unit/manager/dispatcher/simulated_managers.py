@@ -12,6 +12,7 @@ from typing_extensions import override
 
 from agent.cluster.assignments import NOTHING, merge
 from manager.control.operations import RandomSources
+from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.codec import encode
 from manager.store.commit import Commit
@@ -21,7 +22,6 @@ from manager.store.feed import Feed
 from manager.store.keys import ROOT, status_key
 from manager.store.kv import Prefix, Put
 from manager.store.memory import Memory
-from manager.wiring import Blueprint, ManagerParts
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group

@@ -23,7 +23,7 @@ from manager.dispatcher.assignments import (
 )
 from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.networks import assigned_network
-from manager.view import View
+from manager.state.view import View
 from shoal.model.assignment import (
     AssignedTask,
     Assignments,

@@ -6,12 +6,12 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager import pauses
 from manager.apps.status.history import history
 from manager.backup.cluster_restore import separation
 from manager.backup.take_over import paused_work
 from manager.control.wait_until import wait_until
-from manager.view import is_stopped
+from manager.state import pauses
+from manager.state.view import is_stopped
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin

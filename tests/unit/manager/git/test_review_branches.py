@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from manager import pauses
 from manager.git.branches import Poll
 from manager.git.status import existing_source, source_status
 from manager.reviews.claims import MAX_LIMIT, ending
-from manager.view import reviews_of
+from manager.state import pauses
+from manager.state.view import reviews_of
 from shoal.model.changes import Delete
 from shoal.model.errors import NotFound
 from shoal.model.git.jobs import Branches, DateCommits, Failed

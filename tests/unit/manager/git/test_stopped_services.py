@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.view import is_stopped
+from manager.state.view import is_stopped
 from tests.unit.manager.apps.app_cluster import after, project
 from tests.unit.manager.git.git_cluster import GitCluster, with_git
 

@@ -7,7 +7,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager import pauses
 from manager.backup.take_over import paused_work
 from manager.control.floating_ip import FloatingService
 from manager.ingress.dns_check import dns_check
@@ -26,11 +25,12 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.floating_ip import floating_ip_problems
 from manager.monitoring.problems.service_state import standing_of
+from manager.state import pauses
+from manager.state.view import floating_ip_of
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.keys import describe_key
 from manager.store.kv import Put
-from manager.view import floating_ip_of
 from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.common.random_values import SystemIds
 from shoal.model.access.privileges import of_service

@@ -2,9 +2,9 @@
 
 import msgspec
 
+from manager.state.view import NO_TOTALS, NodeTotals
 from manager.store.draft import Draft
 from manager.store.tables import Bucket, Tables
-from manager.view import NO_TOTALS, NodeTotals
 from shoal.model.changes import Create, Delete, Event, Update
 from shoal.model.ids import (
     ConfigID,

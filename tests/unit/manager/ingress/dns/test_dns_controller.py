@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
-from manager import pauses
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence, dns_presence
 from manager.ingress.dns.zone_edits import Edit, RecordSet
 from manager.ingress.dns.zone_jobs import ProviderFailed
+from manager.state import pauses
 from shoal.model.api.dns import RemovalRequest
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import AlreadyExists, FailedPrecondition

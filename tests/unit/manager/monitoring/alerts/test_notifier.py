@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from manager.control.operations import Operations
-from manager.controller_runner import Context, Reconcile
+from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
@@ -23,11 +23,11 @@ from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
 from manager.monitoring.alerts.rules import Tracker
 from manager.monitoring.alerts.status import alerts_status
+from manager.orchestration.controller_runner import Context, Reconcile
 from manager.store import keys
 from manager.store.election import Candidate
 from manager.store.kv import DeleteRange
 from manager.store.memory import Memory
-from manager.wiring import Blueprint, ManagerParts
 from shoal.model.alerts import AlertChannel, AlertSilence
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import NO_REPORT, Problem, ProblemKind, Severity

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.api.observability.metrics import volume_samples
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
-from manager.view import View, incarnation_of
+from manager.state.view import View, incarnation_of
 from shoal.model.api.metrics import METRICS
 from shoal.model.api.problems import Problem
 from shoal.model.container import Mount

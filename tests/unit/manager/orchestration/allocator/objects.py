@@ -7,9 +7,9 @@ from typing import Any
 from manager.control.networks import canonical_network
 from manager.control.spec_defaults import canonical_service
 from manager.orchestration.allocator import networks, ports, task_addresses, virtual_ips
+from manager.state.view import NetworkUse
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from manager.view import NetworkUse
 from shoal.model.changes import Decision
 from shoal.model.formats.addresses import address_to_int
 from shoal.model.ids import ClusterID, NetworkID, ServiceID, TaskID

@@ -19,11 +19,11 @@ from manager.orchestration.control_loop.loop import (
 from manager.orchestration.control_loop.rests import BUSY_PASSES, REST_SECONDS
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.state.view import View
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.kv import DeleteRange, Put
-from manager.view import View
 from shoal.model.changes import NOTHING, Create, Decision, Event, Group, Update
 from shoal.model.ids import IdSource, NodeID, TaskID
 from shoal.model.objects import Node, NodeReport, Task

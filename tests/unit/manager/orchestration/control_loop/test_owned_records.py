@@ -5,8 +5,8 @@ import asyncio
 import msgspec
 import pytest
 
-from manager.keyed_kinds import KINDS, Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.control_loop.table import TABLE
+from manager.state.keyed_kinds import KINDS, Lifetime, Owner, kinds_of, records_of
 from manager.store.keys import ROOT
 from manager.store.kv import DeleteRange
 from shoal.model.changes import Delete

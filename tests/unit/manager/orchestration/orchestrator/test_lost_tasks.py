@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.api.wire.tasks import task_json
 from manager.control.list_filters import list_tasks
 from manager.orchestration.orchestrator.lost_tasks import REPORT_TIME
-from manager.serving import count_tasks
+from manager.state.serving import count_tasks
 from shoal.common.engine_http.query import Filters
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import (

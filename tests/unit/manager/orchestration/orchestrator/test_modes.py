@@ -12,7 +12,7 @@ from manager.orchestration.orchestrator import (
     replicated_mode,
     service_removal,
 )
-from manager.view import View
+from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision
 from shoal.model.ids import IdSource
 from shoal.model.objects import JobStatus, Node, Service, StoredObject, Task

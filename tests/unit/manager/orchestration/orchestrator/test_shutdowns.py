@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.shutdowns import moves_are_done
-from manager.view import is_shutting_down
+from manager.state.view import is_shutting_down
 from shoal.model.ids import NodeID
 from shoal.model.objects import NodeSession
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.dispatcher.copy_histories import updated_histories
 from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.serving import awaits_successor
-from manager.view import incarnation_of
+from manager.state.serving import awaits_successor
+from manager.state.view import incarnation_of
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.objects import StoredObject, Task

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.node_fit import filters, pipeline
-from manager.node_fit.filters import Demand, demand_of
-from manager.node_fit.nodeinfo import Load
+from manager.state.node_fit import filters, pipeline
+from manager.state.node_fit.filters import Demand, demand_of
+from manager.state.node_fit.nodeinfo import Load
 from manager.store.tables import Tables
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.serving import awaits_successor
+from manager.state.serving import awaits_successor
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.volume_writers import awaits_grace_period
+from manager.state.writer_handover import awaits_grace_period
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.container import DriverConfig, Mount, VolumeOptions

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
-from manager.node_fit import pipeline
 from manager.orchestration.scheduler import schedule
 from manager.orchestration.scheduler.spread import SpreadTree, label_readers
+from manager.state.node_fit import pipeline
 from manager.store.tables import Tables
 from shoal.model.changes import NOTHING, Decision
 from shoal.model.objects import Node, Service, StoredObject, Task

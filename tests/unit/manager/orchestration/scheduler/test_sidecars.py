@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.monitoring.problems.causes import cause_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.orchestration.scheduler import schedule
-from manager.serving import gets_requests
-from manager.sidecars import joined_tasks
+from manager.state.serving import gets_requests
+from manager.state.sidecars import joined_tasks
 from manager.volume_moves import new_hold
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition

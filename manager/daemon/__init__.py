@@ -1,0 +1,1 @@
+"""The manager as a process: its wiring, its leadership, and the table of its controllers."""

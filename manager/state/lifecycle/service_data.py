@@ -1,0 +1,14 @@
+"""Tells whether a service has data that outlives its tasks. Pure."""
+
+from manager.state.view import View, adopted_volumes
+from shoal.model.objects import Service
+from shoal.model.volumes.data_mounts import data_mounts
+
+
+def has_data(view: View, service: Service) -> bool:
+    """Whether the service writes to a volume or host path that its next task gets too."""
+    return bool(data_mounts(service.spec)) or adopted_volumes(view, service) is not None
+
+
+def app_has_data(view: View, app: str) -> bool:
+    return any(has_data(view, service) for service in view.services_of_app(app))

@@ -1,0 +1,1 @@
+"""The members of the WireGuard mesh, and the topology that follows from them. Pure."""
