@@ -16,31 +16,31 @@ import structlog
 from aiohttp import web
 
 from manager.api.app import cluster_api
+from manager.api.gateway.listener import listen_when_wanted
 from manager.backup.storage.directory_watch import watch_backup_directory
-from manager.control.operations import RandomSources
 from manager.daemon.active_manager import ActiveManager, private_socket
 from manager.daemon.controller_table import STARTUP_ALERTS
 from manager.daemon.wiring import Host
-from manager.gateway.listener import listen_when_wanted
-from manager.membership.autolock import wait_for_unlock
-from manager.membership.cluster_init import ClusterInitializer
-from manager.membership.etcd_join import (
+from manager.nodes.membership.autolock import wait_for_unlock
+from manager.nodes.membership.cluster_init import ClusterInitializer
+from manager.nodes.membership.etcd_join import (
     MemberRemoved,
     RemoteMemberAPI,
     join_store,
     watch_for_removal,
 )
-from manager.membership.etcd_member import EtcdMember, StoreDamaged
-from manager.membership.force_new_cluster import force_new_cluster
-from manager.membership.intact_files import require_right_data_key, wait_for_intact_files
-from manager.membership.integrity.comparison import Copies
-from manager.membership.integrity.copy_checks import CopyChecks
-from manager.membership.integrity.digests import serving_digests
-from manager.membership.integrity.etcd_watch import EtcdWatch
-from manager.membership.integrity.origin import Origin
-from manager.membership.integrity.peer_digests import PeerDigests
-from manager.membership.integrity.repair import Repair
-from manager.membership.secret_files import ManagerFiles
+from manager.nodes.membership.etcd_member import EtcdMember, StoreDamaged
+from manager.nodes.membership.force_new_cluster import force_new_cluster
+from manager.nodes.membership.intact_files import require_right_data_key, wait_for_intact_files
+from manager.nodes.membership.integrity.comparison import Copies
+from manager.nodes.membership.integrity.copy_checks import CopyChecks
+from manager.nodes.membership.integrity.digests import serving_digests
+from manager.nodes.membership.integrity.etcd_watch import EtcdWatch
+from manager.nodes.membership.integrity.origin import Origin
+from manager.nodes.membership.integrity.peer_digests import PeerDigests
+from manager.nodes.membership.integrity.repair import Repair
+from manager.nodes.membership.secret_files import ManagerFiles
+from manager.operations.operations import RandomSources
 from manager.orchestration.controller_runner import ControllerRunner
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV

@@ -46,7 +46,7 @@ class AttachmentClient:
 
         Raises:
             NotFound, PermissionDenied, FailedPrecondition, InvalidArgument: see
-                `manager.control.attachments`.
+                `manager.operations.attachments`.
             Unavailable: no manager is reachable.
         """
         request = dispatcher_pb2.AttachNetworkRequest(

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent, read_answer
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import edit
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import managers_in

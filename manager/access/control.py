@@ -13,9 +13,9 @@ from manager.access.settings import Settings, fingerprint
 from manager.access.tokens import Tokens
 from manager.access.users import Users
 from manager.agents.node_queries import AskAgent
-from manager.control.operations import Operations
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
+from manager.operations.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.host.ports import is_free, port_owner
 from shoal.model.access.api import (
@@ -47,7 +47,7 @@ def _check_free(port: int) -> None:
 
 
 class ListenerState:
-    """Where this manager listens, or why it cannot; `manager.gateway.listener` reports it."""
+    """Where this manager listens, or why it cannot; `manager.api.gateway.listener` reports it."""
 
     def __init__(self) -> None:
         self.host = ""

@@ -7,9 +7,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.access.sessions import Principal, Session, Sessions, used_link
-from manager.control.operations import Operations
 from manager.ingress.domain_ownership import host_owners, routed_services
 from manager.ingress.front_proxies import front_proxies
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import insert, put
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes

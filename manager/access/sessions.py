@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.access.settings import Settings
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes

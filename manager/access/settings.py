@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import put
 from manager.state.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock

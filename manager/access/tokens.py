@@ -8,7 +8,7 @@ from msgspec.structs import asdict, replace
 from manager.access.settings import Settings, valid_address
 from manager.access.users import Users, lifetime_of, new_name, user_name, valid_apps
 from manager.ca.authority import ROOT_LIFETIME
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import put
 from manager.state.source_grants import job_apps
 from manager.state.view import managers_in

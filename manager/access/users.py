@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.access.passwords import Passwords
 from manager.access.settings import Settings, all_users, fingerprint
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import put
 from shoal.common.clock import Clock
 from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus

@@ -14,10 +14,10 @@ from manager.admission.app_write_checks import AppLimits
 from manager.admission.host_resources import HostResources
 from manager.admission.missing_grants import GrantCheck, changed_specs
 from manager.admission.withheld_settings import withholding_records
-from manager.control.credentials import keeps_login
-from manager.control.plan_context import current_plan
+from manager.automation.review_apps.rights import check_writes, written_review_app
 from manager.ingress.route_conflicts import route_conflicts
-from manager.reviews.rights import check_writes, written_review_app
+from manager.operations.credentials import keeps_login
+from manager.operations.plan_context import current_plan
 from manager.state.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.state.source_grants import (
     as_job,

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from manager.access.ownership import owner_of
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.apps.withheld import WithheldSettings

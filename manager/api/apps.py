@@ -19,10 +19,10 @@ from manager.apps.status.app import app_status
 from manager.apps.status.history import history
 from manager.apps.status.rollout import rollout_status
 from manager.apps.volumes.volume_removal import VolumeNodes
-from manager.control.lookup import find_node
-from manager.control.wait_until import wait_until
+from manager.automation.review_apps.claims import ending
 from manager.images.copies import ImageCopies
-from manager.reviews.claims import ending
+from manager.operations.lookup import find_node
+from manager.operations.wait_until import wait_until
 from manager.state.view import is_lost, is_review_app
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread

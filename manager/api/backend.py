@@ -11,19 +11,19 @@ from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
 from manager.backup.cluster.operations import Backups
-from manager.control.operations import Operations
 from manager.images.hosts import ImageHosts
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.dns_lookup import Resolve
+from manager.ingress.traffic.watch import TrafficWatch
+from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import LoopStatistics
-from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 
 if TYPE_CHECKING:
-    from manager.git.controller import Sources
+    from manager.automation.git.controller import Sources
 
 LOCAL_READ = "X-Shoal-Read"
 """Request header; `local` reads this manager's state without waiting for it to sync."""

@@ -1,4 +1,4 @@
-"""Certificates and CA of the ingress: HTTP handlers over `manager.control.certificates`."""
+"""Certificates and CA of the ingress: HTTP handlers over `manager.operations.certificates`."""
 
 from aiohttp import web
 

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
-from manager.control.dns_zones import DnsZones
 from manager.ingress.dns.settings import parse_access
 from manager.ingress.dns.status import dns_status
+from manager.operations.dns_zones import DnsZones
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
-from manager.control.image_logins import stored_logins
-from manager.git.grants import changing, grants_status
+from manager.automation.git.grants import changing, grants_status
+from manager.operations.image_logins import stored_logins
 from manager.state.source_grants import held_grants
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller

@@ -10,11 +10,16 @@ from msgspec.structs import replace
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_managers
-from manager.git.controller import Sources
-from manager.git.credentials import credentials_of
-from manager.git.logs import Log, stored_lines
-from manager.git.requests import SourceRequests
-from manager.git.status import branch_status, existing_source, find_branch, source_status
+from manager.automation.git.controller import Sources
+from manager.automation.git.credentials import credentials_of
+from manager.automation.git.logs import Log, stored_lines
+from manager.automation.git.requests import SourceRequests
+from manager.automation.git.status import (
+    branch_status,
+    existing_source,
+    find_branch,
+    source_status,
+)
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
 from manager.state.pauses import why_paused

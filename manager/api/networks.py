@@ -5,8 +5,8 @@ from aiohttp import web
 from manager.api.backend import Backend
 from manager.api.wire.networks import network_json, peers_json, predefined_json, services_json
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.control.lookup import find_network, visible_networks
-from manager.control.networks import in_use, route_warnings
+from manager.operations.lookup import find_network, visible_networks
+from manager.operations.networks import in_use, route_warnings
 from manager.state.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call

@@ -1,4 +1,4 @@
-"""`/nodes`: HTTP handlers over `manager.control.nodes`."""
+"""`/nodes`: HTTP handlers over `manager.operations.nodes`."""
 
 from collections.abc import Iterable, Mapping
 
@@ -12,10 +12,10 @@ from manager.api.services import version_of
 from manager.api.wire.envelope import Json
 from manager.api.wire.nodes import node_json
 from manager.apps.specs.drain_risks import drain_risks
-from manager.control.cluster import TLSInfo, node_tls
-from manager.control.list_filters import NODE_FILTERS, list_nodes
-from manager.control.lookup import find_node
-from manager.control.networks import route_conflicts_of
+from manager.operations.cluster import TLSInfo, node_tls
+from manager.operations.list_filters import NODE_FILTERS, list_nodes
+from manager.operations.lookup import find_node
+from manager.operations.networks import route_conflicts_of
 from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from manager.state.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
+from manager.automation.outdated_images.check import check_apps, saving
+from manager.automation.outdated_images.report import image_statuses, main_apps
 from manager.monitoring.alerts.summaries import summary_channels
-from manager.outdated.check import check_apps, saving
-from manager.outdated.report import image_statuses, main_apps
 from manager.state.keyed_changes import delete, edit
 from manager.store.draft import Draft
 from shoal.common.engine_http.call import Call

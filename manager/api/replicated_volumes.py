@@ -13,17 +13,21 @@ from manager.access.app_views import visible_volumes
 from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
-from manager.control.wait_until import wait_until
+from manager.operations.wait_until import wait_until
 from manager.orchestration.scheduler.replicated_volumes import exists, replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.replication import conversion, roles
-from manager.replication.requests import (
+from manager.volumes.replication import conversion, roles
+from manager.volumes.replication.requests import (
     Plan,
     checked_names,
     pending_request,
     plan_removal,
 )
-from manager.replication.status import requested_statuses, volume_statuses, without_quorum
+from manager.volumes.replication.status import (
+    requested_statuses,
+    volume_statuses,
+    without_quorum,
+)
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_response
@@ -48,7 +52,7 @@ _REMOVAL_SECONDS, _REPORT_SECONDS = 60.0, 10.0
 
 
 class ReplicatedVolumeHandlers:
-    """Handlers over `manager.replication`."""
+    """Handlers over `manager.volumes.replication`."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

@@ -1,12 +1,12 @@
-"""`/shoal/v1/apps/APP/reviews`: HTTP handlers over `manager.reviews`."""
+"""`/shoal/v1/apps/APP/reviews`: HTTP handlers over `manager.automation.review_apps`."""
 
 from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.status.app import review_status
-from manager.reviews.requests import claim_review
-from manager.reviews.rights import has_reviews_of
+from manager.automation.review_apps.requests import claim_review
+from manager.automation.review_apps.rights import has_reviews_of
 from manager.state.view import reviews_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_sees

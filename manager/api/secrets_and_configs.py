@@ -1,4 +1,4 @@
-"""`/secrets` and `/configs`: HTTP handlers over `manager.control.secrets_and_configs`."""
+"""`/secrets` and `/configs`: HTTP handlers over `manager.operations.secrets_and_configs`."""
 
 from aiohttp import web
 
@@ -7,13 +7,13 @@ from manager.api.json_cache import JSONCache
 from manager.api.services import version_of
 from manager.api.wire.envelope import Json
 from manager.api.wire.secrets_and_configs import config_json, secret_json
-from manager.control.list_filters import (
+from manager.operations.list_filters import (
     CONFIG_FILTERS,
     SECRET_FILTERS,
     list_configs,
     list_secrets,
 )
-from manager.control.lookup import find_config, find_secret
+from manager.operations.lookup import find_config, find_secret
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes

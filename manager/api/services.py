@@ -1,4 +1,4 @@
-"""`/services`: HTTP handlers over `manager.control.services`."""
+"""`/services`: HTTP handlers over `manager.operations.services`."""
 
 from collections.abc import Sequence
 
@@ -12,14 +12,14 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.volume_options import changed_volumes
-from manager.control.autoscaled_services import shown_replicas
-from manager.control.list_filters import SERVICE_FILTERS, list_services
-from manager.control.lookup import find_service
-from manager.control.services import ServiceUpdate
-from manager.control.spec_defaults import as_swarm_reads
-from manager.replication.notices import replication_notices
+from manager.operations.autoscaled_services import shown_replicas
+from manager.operations.list_filters import SERVICE_FILTERS, list_services
+from manager.operations.lookup import find_service
+from manager.operations.services import ServiceUpdate
+from manager.operations.spec_defaults import as_swarm_reads
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.serving import TaskCounts, count_tasks
+from manager.volumes.replication.notices import replication_notices
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version

@@ -3,13 +3,13 @@
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup.volume_restore.replacement_node import restore_target
-from manager.control.lookup import find_node
+from manager.operations.lookup import find_node
 from manager.state.keyed_changes import insert
+from manager.volumes import moves as volume_moves
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
@@ -20,7 +20,7 @@ from shoal.model.errors import InvalidArgument
 
 
 class VolumeTransferHandlers:
-    """Handlers over `manager.volume_moves`."""
+    """Handlers over `manager.volumes.moves`."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

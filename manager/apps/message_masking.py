@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import read_settings
 from manager.apps.records.source_history import SourceHistory
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.common.engine_http.masking import masked

@@ -34,7 +34,7 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import insert
-from manager.volume_moves import switching_volumes
+from manager.volumes.moves import switching_volumes
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold

@@ -14,7 +14,6 @@ from manager.agents.git_jobs import run_git_job
 from manager.backup.cluster.operations import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
-from manager.control.operations import RandomSources
 from manager.daemon.accept_watch import watch_accepting
 from manager.daemon.controller_table import CONTROLLERS
 from manager.daemon.wiring import Blueprint, Environment, Host, ManagerParts
@@ -25,18 +24,19 @@ from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.dns_lookup import resolve_addresses
 from manager.ingress.service_probes import probe_service
-from manager.membership.integrity.copy_checks import CopyChecks
-from manager.membership.join_listener import JoiningListener
-from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
-from manager.membership.members_service import MembersService
-from manager.membership.node_registrar import NodeRegistrar
-from manager.membership.port_probe import is_host_up, is_listening
-from manager.mesh.reachability import ask_ingress
+from manager.ingress.traffic.agent_stream import follow_agent
 from manager.monitoring.alerts.delivery import deliver
+from manager.nodes.membership.integrity.copy_checks import CopyChecks
+from manager.nodes.membership.join_listener import JoiningListener
+from manager.nodes.membership.members_service import ACCESS as MEMBERS_ACCESS
+from manager.nodes.membership.members_service import MembersService
+from manager.nodes.membership.node_registrar import NodeRegistrar
+from manager.nodes.membership.port_probe import is_host_up, is_listening
+from manager.nodes.mesh.reachability import ask_ingress
+from manager.operations.operations import RandomSources
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from manager.traffic.agent_stream import follow_agent
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server

@@ -40,7 +40,7 @@ def affects_autoscaling(event: Event, _: View) -> bool:
 
 
 def autoscaler(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.autoscaling.autoscaler import Autoscaler
+    from manager.automation.autoscaling.autoscaler import Autoscaler
 
     return Autoscaler(m.memory, c.commit, m.traffic, m.clock).reconcile
 
@@ -50,7 +50,7 @@ def has_sleepers(view: View) -> bool:
 
 
 def sleep(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.autoscaling.sleep import Sleep
+    from manager.automation.autoscaling.sleep import Sleep
 
     return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
 
@@ -80,13 +80,13 @@ def has_git_work(view: View) -> bool:
 
 
 def review_removal(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.reviews.removal import ReviewRemoval
+    from manager.automation.review_apps.removal import ReviewRemoval
 
     return ReviewRemoval(m.operations, c, m.clock, m.env.agents).reconcile
 
 
 def _daily_image_check(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.outdated.daily import DailyCheck
+    from manager.automation.outdated_images.daily import DailyCheck
 
     return DailyCheck(m.operations, c.commit, m.env.ask_agent, m.clock).reconcile
 
@@ -100,7 +100,7 @@ DAILY_IMAGE_CHECK = Controller(
     retry=Backoff(first=60.0, cap=3600.0),  # each attempt asks the registries
     needed_if=lambda view: bool(view.all_keyed(DailyImageCheck)),
     pauses=IMAGE_CHECK.holds,
-    imports=("manager.outdated.daily",),
+    imports=("manager.automation.outdated_images.daily",),
 )
 
 
@@ -145,7 +145,7 @@ def affects_scheduled_updates(event: Event, view: View) -> bool:
 
 
 def scheduled_updates(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.scheduled_updates.controller import ScheduledUpdater
+    from manager.automation.scheduled_updates.controller import ScheduledUpdater
 
     return ScheduledUpdater(m.operations, m.clock, c, m.env.ask_agent).reconcile
 
@@ -167,7 +167,7 @@ OF_UPDATES: Controller[ManagerParts] = Controller(
     batch_seconds=1.0,
     needed_if=has_scheduled_updates,
     pauses=SCHEDULED_UPDATES.holds,
-    imports=("manager.scheduled_updates.controller",),
+    imports=("manager.automation.scheduled_updates.controller",),
 )
 OF_GIT: tuple[Controller[ManagerParts], ...] = (
     Controller(
@@ -181,7 +181,7 @@ OF_GIT: tuple[Controller[ManagerParts], ...] = (
         batch_seconds=0.02,
         retry=Backoff(first=0.2, cap=5.0),
         needed_if=has_git_work,
-        imports=("manager.git.controller",),
+        imports=("manager.automation.git.controller",),
     ),
     Controller(
         "review apps",
@@ -190,7 +190,7 @@ OF_GIT: tuple[Controller[ManagerParts], ...] = (
         woken_by=(ReviewApp, PendingTakeOver),
         retry=Backoff(first=0.5, cap=10.0),
         needed_if=lambda view: bool(view.all_keyed(ReviewApp)),
-        imports=("manager.reviews.removal",),
+        imports=("manager.automation.review_apps.removal",),
     ),
 )
 """The rows of git sources and review apps."""

@@ -14,7 +14,6 @@ from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.cluster_restore.returning_managers import ReturningManagers
 from manager.ca.root_rotation import RootRotation
-from manager.control import floating_ip
 from manager.daemon import app_controllers, backup_controllers, ingress_controllers
 from manager.daemon.disk_reserve import keep_disk_reserve
 from manager.daemon.wiring import Host, ManagerParts
@@ -23,25 +22,26 @@ from manager.images import copies, prefetch
 from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.dns.events import affects_dns_records, has_dns_records
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
-from manager.membership import leader_failover, manager_addresses, own_clock
-from manager.membership.answering_hosts import AnsweringHosts, may_start_watch
-from manager.membership.autolock import follow_autolock
-from manager.membership.demotion import Demotions
-from manager.membership.node_copies import NodeCopies
-from manager.membership.own_certificates import OwnCertificates
-from manager.membership.restart_grace import RestartGrace, needs_probe
-from manager.membership.restart_records import RestartRecords, affects_restarts
-from manager.membership.upgrade.restart_lock import RebootTurn
-from manager.membership.upgrade.snapshot_interval import SnapshotInterval
-from manager.membership.upgrade.store_format import follow_format
-from manager.mesh import reachability
-from manager.mesh.expiry import MemberExpiry, affects_expiry
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
+from manager.nodes.membership import leader_failover, manager_addresses, own_clock
+from manager.nodes.membership.answering_hosts import AnsweringHosts, may_start_watch
+from manager.nodes.membership.autolock import follow_autolock
+from manager.nodes.membership.demotion import Demotions
+from manager.nodes.membership.node_copies import NodeCopies
+from manager.nodes.membership.own_certificates import OwnCertificates
+from manager.nodes.membership.restart_grace import RestartGrace, needs_probe
+from manager.nodes.membership.restart_records import RestartRecords, affects_restarts
+from manager.nodes.membership.upgrade.restart_lock import RebootTurn
+from manager.nodes.membership.upgrade.snapshot_interval import SnapshotInterval
+from manager.nodes.membership.upgrade.store_format import follow_format
+from manager.nodes.mesh import reachability
+from manager.nodes.mesh.expiry import MemberExpiry, affects_expiry
+from manager.nodes.plugins.distribution import PluginDistribution
+from manager.nodes.plugins.plan import affects_plugins
+from manager.operations import floating_ip
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
-from manager.plugins.distribution import PluginDistribution
-from manager.plugins.plan import affects_plugins
 from manager.state.view import View, has_mesh
 from manager.store import maintenance, raft_log
 from manager.store.encryption import Sealer
@@ -320,7 +320,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=1.0,
         retry=_every(1.0),
         needed_if=app_controllers.has_autoscaling,
-        imports=("manager.autoscaling.autoscaler",),
+        imports=("manager.automation.autoscaling.autoscaler",),
     ),
     Controller(
         "sleep",
@@ -329,7 +329,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Service,),
         batch_seconds=0.5,
         needed_if=app_controllers.has_sleepers,
-        imports=("manager.autoscaling.sleep",),
+        imports=("manager.automation.autoscaling.sleep",),
     ),
     Controller(
         "public addresses",

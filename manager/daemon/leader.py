@@ -12,7 +12,7 @@ from typing import Protocol
 
 import structlog
 
-from manager.membership.port_probe import TIMEOUT_SECONDS, TimedProbe
+from manager.nodes.membership.port_probe import TIMEOUT_SECONDS, TimedProbe
 from manager.store.election import Candidate, Election, Leader
 from manager.store.kv import KV
 from manager.store.leader_lease import Circumstances

@@ -22,14 +22,6 @@ from manager.agents.node_queries import AskAgent
 from manager.api.backend import Backend
 from manager.backup.cluster.operations import Backups
 from manager.ca.authorities import Authorities
-from manager.control.attachments import Attachments
-from manager.control.credentials import RegistryLogins
-from manager.control.image_logins import source_login
-from manager.control.operations import Operations, OperationTools, RandomSources
-from manager.control.restart_announcements import RestartAnnouncements
-from manager.control.secrets_and_configs import secret_bytes
-from manager.control.store_writer import StoreWriter
-from manager.control.waking import Waker
 from manager.daemon.leader import Leadership
 from manager.daemon.overload import Steadiness
 from manager.dispatcher.assignment_sender import AssignmentSender
@@ -46,17 +38,27 @@ from manager.ingress.delivery import IngressDelivery
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.dns_lookup import Resolve
 from manager.ingress.service_probes import ProbeService
-from manager.membership.etcd_member import EtcdMember
-from manager.membership.etcd_membership import EtcdMembership
-from manager.membership.leader_failover import reset_grace
-from manager.membership.members_service import ManagerList
-from manager.membership.port_probe import Probe, TimedProbe
-from manager.membership.secret_files import ManagerFiles
-from manager.membership.upgrade.store_format import require_known_format
-from manager.mesh.reachability import AskIngress
+from manager.ingress.traffic.agent_stream import FollowTraffic
+from manager.ingress.traffic.watch import TrafficWatch
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.problem_watch import ProblemWatch
+from manager.nodes.membership.etcd_member import EtcdMember
+from manager.nodes.membership.etcd_membership import EtcdMembership
+from manager.nodes.membership.leader_failover import reset_grace
+from manager.nodes.membership.members_service import ManagerList
+from manager.nodes.membership.port_probe import Probe, TimedProbe
+from manager.nodes.membership.secret_files import ManagerFiles
+from manager.nodes.membership.upgrade.store_format import require_known_format
+from manager.nodes.mesh.reachability import AskIngress
+from manager.operations.attachments import Attachments
+from manager.operations.credentials import RegistryLogins
+from manager.operations.image_logins import source_login
+from manager.operations.operations import Operations, OperationTools, RandomSources
+from manager.operations.restart_announcements import RestartAnnouncements
+from manager.operations.secrets_and_configs import secret_bytes
+from manager.operations.store_writer import StoreWriter
+from manager.operations.waking import Waker
 from manager.orchestration.control_loop.loop import ControlLoop, Row
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
@@ -75,8 +77,6 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.sole_writer import SoleWriter
-from manager.traffic.agent_stream import FollowTraffic
-from manager.traffic.watch import TrafficWatch
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.clock import Clock, monotonic
 from shoal.common.host.config import HostConfig
@@ -85,7 +85,7 @@ from shoal.model.errors import Internal
 from shoal.model.ids import NodeID
 
 if TYPE_CHECKING:
-    from manager.git.controller import Sources
+    from manager.automation.git.controller import Sources
 
 CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
 """A leader whose control loop keeps failing resigns: another manager may do better."""
@@ -255,7 +255,7 @@ class ManagerParts:
         )
 
     def build_git_sources(self, context: Context) -> Reconcile:
-        from manager.git.controller import Sources
+        from manager.automation.git.controller import Sources
 
         self.git_sources = Sources(self.operations, self.clock, context, self.env.run_git_job)
         return self.git_sources.reconcile

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 import structlog
 
 from manager.dispatcher.sessions import AgentSession, Sessions
-from manager.membership.port_probe import Probe, probe_all
+from manager.nodes.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import in_grace_period
 from manager.state.view import managers_in
 from manager.store.memory import Memory

@@ -11,11 +11,11 @@ from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
-from manager.replication.status import why_no_failover
 from manager.state.node_fit.filters import demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.state.view import View, adopted_volumes
+from manager.volumes.replication.status import why_no_failover
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names

@@ -12,7 +12,6 @@ from manager.access.app_views import visible_certificates, visible_problems
 from manager.access.ownership import owner_of
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.control.operations import Operations
 from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
@@ -24,6 +23,7 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
+from manager.operations.operations import Operations
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import is_lost
 from shoal.common.clock import Clock, monotonic
@@ -180,7 +180,7 @@ class ProblemWatch:
         ]
         if not failed or current_caller().is_viewer:
             return {}
-        from manager.git.logs import stored_lines
+        from manager.automation.git.logs import stored_lines
 
         read = partial(stored_lines, self._view, self._operations.sealer)
         return {branch.app: read(branch.app)[-_GIT_LINES:] for branch in failed}

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
 from manager.backup.due import seconds_until
-from manager.membership.upgrade.restart_lock import RebootTurn
+from manager.nodes.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns
 from manager.reboots.obstacles import is_up
 from manager.reboots.requests import ended

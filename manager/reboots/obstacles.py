@@ -15,10 +15,10 @@ from manager.orchestration.orchestrator.readiness import (
     update_state,
 )
 from manager.orchestration.orchestrator.slots import OutdatedTasks
-from manager.replication.status import volume_statuses
 from manager.state.member_groups import group_of
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View, is_shutting_down
+from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.replicated_volumes import VolumeState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary

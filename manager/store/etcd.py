@@ -2,7 +2,7 @@
 
 Only this module and `etcd_messages` know etcd's messages, error texts and peculiarities. It
 never retries, because only the caller knows whether that is safe. `manager.__main__` opens it
-with `connect`; `manager.membership.etcd_member` starts etcd.
+with `connect`; `manager.nodes.membership.etcd_member` starts etcd.
 
 aetcd has no type annotations, so its messages are `Any` here.
 """

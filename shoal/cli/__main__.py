@@ -119,7 +119,7 @@ GROUPS = {
         Verb("doctor", "shoal.cli.doctor.command", "diagnose this host and suggest fixes"),
         Verb(
             "restart",
-            "manager.membership.upgrade.restart_command",
+            "manager.nodes.membership.upgrade.restart_command",
             "restart the daemons, one manager at a time",
         ),
         Verb(

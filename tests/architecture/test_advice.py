@@ -8,7 +8,7 @@ from shoal.common.host.own_files import ROOT
 REPLACED = re.compile(r"docker (node (ls|rm|promote|demote|update)|swarm init --force)")
 FOR_DOCKER_USERS = {
     "agent/cluster/local_manager.py",
-    "manager/membership/etcd_member.py",
+    "manager/nodes/membership/etcd_member.py",
 }
 """Their errors answer `docker swarm init`."""
 

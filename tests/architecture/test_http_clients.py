@@ -23,7 +23,7 @@ ALLOWED = {
     "manager/ingress/certificates/challenge_check.py": "the ingress, as a CA reaches it",
     "manager/ingress/dns/outside.py": "the URL of --address-from, over IPv4",
     "manager/ingress/dns/providers/api_session.py": "the libraries of DNS providers",
-    "manager/mesh/reachability.py": "the ingress, as visitors reach it",
+    "manager/nodes/mesh/reachability.py": "the ingress, as visitors reach it",
     "agent/images/registry/connection.py": "registries, and agents that act as one",
     "agent/ingress/loopback.py": "Traefik",
     "agent/plugins/client.py": "Docker plugins",

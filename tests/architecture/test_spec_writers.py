@@ -1,6 +1,6 @@
 """Outside the Engine API and the core's deciders, one module writes an app's service specs.
 
-A service gets a spec from its constructor, from `replace`, or from `manager.control.services`.
+A service gets a spec from its constructor, from `replace`, or from `manager.operations.services`.
 Each function that uses one of these is listed here, with the reason why it is no second writer.
 """
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from manager.membership.etcd_join import admit_request
+from manager.nodes.membership.etcd_join import admit_request
 from shoal.cli.cluster.upgrade_plan import check_command, check_refusal, downgrade_notes
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, THIS_RELEASE

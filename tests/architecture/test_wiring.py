@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 _FACTORY = "agent/cluster/cluster_agent_factory.py"
 _NODE_HOST = "tests/integration/agent/node_host.py"
 CALLERS = {
-    "manager.control.operations.Operations": ["manager/daemon/wiring.py"],
+    "manager.operations.operations.Operations": ["manager/daemon/wiring.py"],
     "manager.dispatcher.service.Dispatcher": ["manager/daemon/wiring.py"],
     "manager.api.backend.Backend": ["manager/daemon/wiring.py"],
     "manager.daemon.wiring.Environment": [
@@ -34,7 +34,7 @@ PARTS = {"access", "backend", "operations", "parts", "m"}
 ASSIGNED = {
     "no issuer runs there, so the client must not wait for certificates": (
         "tests/simulation/app_model/cluster.py: operations.certificates.statuses",
-        "tests/unit/manager/git/git_cluster.py: operations.certificates.statuses",
+        "tests/unit/manager/automation/git/git_cluster.py: operations.certificates.statuses",
     ),
     "this `backend` is a test's substitute for the registrar of nodes": tuple(
         f"tests/unit/shoal/common/cluster/test_join_client.py: backend.{name}"

@@ -12,15 +12,15 @@ from typing_extensions import override
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import run_git_job
-from manager.control.operations import RandomSources
 from manager.daemon.wiring import Environment
 from manager.ingress.certificates.challenge_check import ChallengeCheck, NotAnswered
-from manager.membership.port_probe import is_host_up, is_listening
+from manager.ingress.traffic.agent_stream import follow_agent
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
+from manager.nodes.membership.port_probe import is_host_up, is_listening
+from manager.operations.operations import RandomSources
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.traffic.agent_stream import follow_agent
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.model.alerts import AlertChannel

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from agent.metrics.starvation import STARVED
-from manager.membership.restart_records import SETTLE_SECONDS
+from manager.nodes.membership.restart_records import SETTLE_SECONDS
 from manager.store.raft_log import MIN_HEAP_BYTES
 from shoal.common.host.host_problems import HostProblems
 from tests.e2e.cluster import Cluster

@@ -2,13 +2,13 @@
 
 import asyncio
 
-from manager.mesh.expiry import JOIN_SECONDS
+from manager.nodes.mesh.expiry import JOIN_SECONDS
 from shoal.model.changes import Create, Group
 from shoal.model.ids import NodeID
 from tests.simulation.managers import Manager
 from tests.simulation.scripted import play, until
 from tests.simulation.world import World
-from tests.unit.manager.mesh.meshed import candidate, member, settings
+from tests.unit.manager.nodes.mesh.meshed import candidate, member, settings
 
 
 def leader(world: World) -> Manager:

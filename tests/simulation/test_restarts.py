@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.membership.restart_records import SETTLE_SECONDS
+from manager.nodes.membership.restart_records import SETTLE_SECONDS
 from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID

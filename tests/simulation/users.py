@@ -7,8 +7,8 @@ from typing import TypeVar
 
 import msgspec
 
-from manager.control.lookup import visible_payloads
-from manager.control.services import ServiceUpdate
+from manager.operations.lookup import visible_payloads
+from manager.operations.services import ServiceUpdate
 from manager.state.view import View
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from manager.control.networks import ingress_network
+from manager.operations.networks import ingress_network
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit

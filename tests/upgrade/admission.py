@@ -7,7 +7,7 @@ import asyncio
 import sys
 from unittest.mock import AsyncMock, Mock
 
-from manager.membership.members_service import MembersService
+from manager.nodes.membership.members_service import MembersService
 from proto.members_pb2 import AdmitRequest
 from shoal.model.releases import Format
 

@@ -77,7 +77,7 @@ SINCE_THIRD = (
 SINCE_FOURTH = (
     "agent.floating_ip.state:State",
     "manager.backup.definitions.definition:AppDefinition",
-    "manager.git.credentials:Credentials",
+    "manager.automation.git.credentials:Credentials",
     "shoal.cli.apps.last_cluster:_Folders",
     "shoal.model.ingress.floating_ip:FloatingPlan",
 )
@@ -85,7 +85,7 @@ SINCE_FOURTH = (
 
 SINCE_FIFTH = (
     "agent.volumes.written_files:Content",
-    "manager.membership.integrity.repair:_Record",
+    "manager.nodes.membership.integrity.repair:_Record",
     "shoal.common.host.spare_copies:_Spare",
     "shoal.model.api.host_problems:HostProblem",
     "shoal.model.assignment:Stamp",

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from manager.api.upgrade import rise
-from manager.membership.upgrade.store_format import require_known_format
+from manager.nodes.membership.upgrade.store_format import require_known_format
 from manager.store import keys
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import STATE_FORMAT, Format

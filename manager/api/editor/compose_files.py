@@ -31,9 +31,9 @@ from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
 from manager.apps.status.service_versions import kept_spec, spec_versions
-from manager.control.credentials import registry_auth_of
-from manager.control.image_logins import caller_logins
-from manager.control.lookup import find_service
+from manager.operations.credentials import registry_auth_of
+from manager.operations.image_logins import caller_logins
+from manager.operations.lookup import find_service
 from manager.store.tables import Tables, tables_of
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call

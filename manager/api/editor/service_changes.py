@@ -10,7 +10,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
 from manager.apps.specs.service_risks import service_risks
-from manager.control.lookup import find_service
+from manager.operations.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

@@ -14,9 +14,9 @@ from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
-from manager.control.lookup import find_node
-from manager.replication.status import without_quorum
+from manager.operations.lookup import find_node
 from manager.store.tables import tables_of
+from manager.volumes.replication.status import without_quorum
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles

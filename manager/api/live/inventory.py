@@ -9,12 +9,12 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.volumes.external_volumes import named_volumes
-from manager.control.lookup import visible_networks
+from manager.operations.lookup import visible_networks
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import is_being_deleted
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.replication.status import volume_statuses
 from manager.state.view import View
+from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.hosts import NODE_DOWN, OUTDATED, REPLICATED, InventoryItem
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.ids import NodeID

@@ -21,7 +21,7 @@ from manager.api.observability.selection import (
     selected_node,
     selected_services,
 )
-from manager.control.lookup import find_task
+from manager.operations.lookup import find_task
 from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.engine_http.call import Call

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from itertools import accumulate
 
 from manager.api.backend import Backend
-from manager.control.operations import Operations
 from manager.ingress.certificates.inventory import Inventory
+from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
-from manager.replication.status import volume_statuses
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks
 from manager.state.view import View
+from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import active_scale_settings

@@ -1,7 +1,7 @@
 """Resolves the `service`, `app` and `node` parameters of log and chart requests."""
 
 from manager.access.ownership import owner_of, services_of
-from manager.control.lookup import find_node
+from manager.operations.lookup import find_node
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps

@@ -1,7 +1,7 @@
 """Converts nodes into the JSON of `GET /nodes`. Pure."""
 
 from manager.api.wire.envelope import Json, envelope
-from manager.control.cluster import TLSInfo
+from manager.operations.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import Node

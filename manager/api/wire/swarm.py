@@ -6,7 +6,7 @@ import msgspec
 
 from manager.api.wire.envelope import Json, envelope
 from manager.api.wire.nodes import tls_json
-from manager.control.cluster import TLSInfo
+from manager.operations.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Node
 from shoal.model.states import NodeRole

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.versions import missing_app
 from manager.apps.status.canaries import canaries_of, request_counts
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator.canary_ends import in_phase
 from manager.orchestration.orchestrator.rolled_back_images import new_images, rejecting
 from shoal.common.engine_http.callers import caller_is_limited

@@ -60,9 +60,9 @@ from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.apps.volumes.volume_rows import VolumeRows
-from manager.control.image_logins import caller_logins
-from manager.control.operations import Operations
-from manager.control.store_writer import ATTEMPTS
+from manager.operations.image_logins import caller_logins
+from manager.operations.operations import Operations
+from manager.operations.store_writer import ATTEMPTS
 from manager.orchestration.orchestrator.first_start_records import entering
 from manager.state.data_locks import check_no_swap, check_unlocked
 from manager.state.keyed_changes import insert

@@ -12,7 +12,7 @@ from manager.apps.intents.domains import new_domains, parse_domains, record_chan
 from manager.apps.intents.kinds import ChangeDomains
 from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import current_specs
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader

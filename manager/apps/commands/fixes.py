@@ -27,9 +27,9 @@ from manager.apps.rollout.service_writer import ServiceWriter, StartWriter
 from manager.apps.specs.service_specs import resolved
 from manager.apps.state.app_records import AppRecords
 from manager.apps.status.canaries import running_canary
-from manager.control.credentials import registry_auth_of
-from manager.control.lookup import find_service
-from manager.control.operations import Operations
+from manager.operations.credentials import registry_auth_of
+from manager.operations.lookup import find_service
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.store.tables import tables_of
 from shoal.common.aio.stalls import awake_time

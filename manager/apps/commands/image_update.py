@@ -15,8 +15,8 @@ from manager.apps.records.busy_apps import why_busy
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.state.followed_tags import followed_tags
 from manager.apps.status.app import app_status
-from manager.control.image_logins import login_of
-from manager.control.operations import Operations
+from manager.operations.image_logins import login_of
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.tables import tables_of

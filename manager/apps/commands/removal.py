@@ -21,10 +21,10 @@ from manager.apps.volumes.volume_removal import (
     VolumeNodes,
     keeping_anonymous_volumes,
 )
-from manager.control.lookup import visible_networks, visible_payloads
-from manager.control.networks import users_of
-from manager.control.operations import Operations
-from manager.control.wait_until import wait_until
+from manager.operations.lookup import visible_networks, visible_payloads
+from manager.operations.networks import users_of
+from manager.operations.operations import Operations
+from manager.operations.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.state.capabilities import managers_have
 from manager.state.data_locks import check_no_swap

@@ -10,7 +10,7 @@ from manager.apps.rollout.check_events import send_check
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import Send
 from manager.apps.status.app import app_status
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import AppStatus, DeployEvent, Verdict
 

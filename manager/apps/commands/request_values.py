@@ -14,7 +14,7 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
 from manager.apps.records.source_history import SourceHistory
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.settings import ProjectVariables, label_notice
 from shoal.model.apps.versions import short_name

@@ -12,8 +12,8 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import container_of
-from manager.control.operations import Operations
-from manager.control.store_writer import needs_admin
+from manager.operations.operations import Operations
+from manager.operations.store_writer import needs_admin
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped

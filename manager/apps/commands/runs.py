@@ -16,10 +16,10 @@ from manager.apps.commands.run_spec import check_data_is_free, is_server, run_sp
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.apps.specs.service_watch import ERROR_WAIT, NO_ROOM_WAIT
-from manager.control.credentials import registry_auth_of, seal_registry_auth
-from manager.control.operations import Operations
-from manager.control.services import new_service
-from manager.control.wait_until import wait_until
+from manager.operations.credentials import registry_auth_of, seal_registry_auth
+from manager.operations.operations import Operations
+from manager.operations.services import new_service
+from manager.operations.wait_until import wait_until
 from manager.orchestration.orchestrator.readiness import trouble_of
 from manager.state.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time

@@ -11,7 +11,7 @@ from manager.apps.rollout.wording import failure_of, progress_of, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import look_at, new_watch
 from manager.apps.status.app import app_status
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,

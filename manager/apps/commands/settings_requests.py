@@ -15,7 +15,7 @@ from manager.apps.intents.settings import SettingsChanges, imported_variables
 from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
 from manager.apps.status.running_values import running_values
 from manager.apps.status.settings import Reach, SettingsListing
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.store.draft import Draft
 from manager.store.tables import tables_of
 from shoal.common.clock import Clock

@@ -12,7 +12,7 @@ from manager.apps.rollout.following import Follower
 from manager.apps.rollout.progress import Send
 from manager.apps.state.failed_values import judged_history
 from manager.apps.status.app import app_status
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.api.app_settings import SettingsChange

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from manager.apps.specs.service_specs import with_force_update, without_platforms
 from manager.apps.specs.spec_entries import container_of, with_container
-from manager.control.credentials import seal_registry_auth
-from manager.control.lookup import find_service
-from manager.control.operations import Operations
-from manager.control.services import ServiceUpdate, changed_service
+from manager.operations.credentials import seal_registry_auth
+from manager.operations.lookup import find_service
+from manager.operations.operations import Operations
+from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.state.view import View

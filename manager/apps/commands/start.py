@@ -23,8 +23,8 @@ from manager.apps.specs.service_specs import with_force_update
 from manager.apps.specs.service_watch import blaming
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
-from manager.control.operations import Operations
-from manager.control.store_writer import needs_admin
+from manager.operations.operations import Operations
+from manager.operations.store_writer import needs_admin
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.replicas import is_asleep

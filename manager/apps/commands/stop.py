@@ -9,8 +9,8 @@ from manager.apps.rollout.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
-from manager.control.operations import Operations
-from manager.control.wait_until import wait_until
+from manager.operations.operations import Operations
+from manager.operations.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped

@@ -19,9 +19,9 @@ from manager.apps.records.version_notes import noting
 from manager.apps.records.versions import next_version, stored_versions
 from manager.apps.rollout.scaling import client_update
 from manager.apps.state.app_records import AppRecords
-from manager.control.lookup import find_service
-from manager.control.operations import Operations
-from manager.control.services import ServiceUpdate, Storing
+from manager.operations.lookup import find_service
+from manager.operations.operations import Operations
+from manager.operations.services import ServiceUpdate, Storing
 from manager.orchestration.orchestrator.spec_journal import entries_of, journaled, last_version
 from manager.state.view import View
 from manager.store.draft import Draft

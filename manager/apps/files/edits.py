@@ -26,7 +26,7 @@ from manager.apps.specs.service_specs import (
 )
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.bind_volumes import bind_volumes
-from manager.control.spec_defaults import canonical_service
+from manager.operations.spec_defaults import canonical_service
 from manager.state.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.one_shot import keeping_one_shot

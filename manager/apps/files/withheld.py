@@ -16,7 +16,7 @@ from manager.apps.files.withholding import Withholding
 from manager.apps.records.history_store import read_history
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import secret_ids
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.source_grants import held_grants
 from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions

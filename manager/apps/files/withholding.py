@@ -12,8 +12,8 @@ from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import Settings, current_secrets, present, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import entry_for, environment_of, secret_ids
-from manager.control.operations import Operations
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.operations import Operations
+from manager.operations.secrets_and_configs import secret_bytes
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.state.keyed_changes import put
 from manager.state.view import View

@@ -16,8 +16,8 @@ from manager.apps.records.settings import (
 )
 from manager.apps.records.versions import current_specs
 from manager.apps.specs.shared_objects import payload_changes
-from manager.control.operations import Operations
-from manager.control.secrets_and_configs import new_secret
+from manager.operations.operations import Operations
+from manager.operations.secrets_and_configs import new_secret
 from manager.state.view import View
 from shoal.common.compose.dotenv import dotenv_templates, parse_dotenv
 from shoal.model.api.app_settings import SecretsChange, VariablesChange

@@ -10,7 +10,7 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.records.history import History
 from manager.apps.records.version_backups import present_data
 from manager.apps.render.target import Target
-from manager.control.store_writer import WriteChecks
+from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.model.apps.versions import short_name
 from shoal.model.backup import SCHEDULED

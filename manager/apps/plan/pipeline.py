@@ -64,15 +64,15 @@ from manager.apps.render.target import Target
 from manager.apps.state.app_records import history_to_store
 from manager.apps.state.app_state import AppState, read_state
 from manager.apps.volumes.host_path_query import survey_paths
-from manager.control.credentials import registry_auth_of
-from manager.control.image_logins import caller_logins
-from manager.control.operations import Operations
-from manager.control.plan_context import PlanContext, planning
-from manager.control.store_writer import needs_admin
-from manager.replication.notices import app_notices
+from manager.operations.credentials import registry_auth_of
+from manager.operations.image_logins import caller_logins
+from manager.operations.operations import Operations
+from manager.operations.plan_context import PlanContext, planning
+from manager.operations.store_writer import needs_admin
 from manager.state.source_grants import granted_paths
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
+from manager.volumes.replication.notices import app_notices
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest

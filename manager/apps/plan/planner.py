@@ -46,8 +46,8 @@ from manager.apps.specs.spec_entries import with_payload_ids
 from manager.apps.state.app_state import AppState
 from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
-from manager.control.secrets_and_configs import new_config, new_secret
-from manager.control.services import ServiceUpdate, changed_service, new_service
+from manager.operations.secrets_and_configs import new_config, new_secret
+from manager.operations.services import ServiceUpdate, changed_service, new_service
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks

@@ -11,8 +11,8 @@ from manager.apps.plan.dry_run import service_forecast
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.specs.service_specs import named, resolved
-from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.traefik_service import proxy_service
+from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
 from manager.state.view import View
 from manager.store.tables import Tables

@@ -11,8 +11,8 @@ from manager.apps.records.settings import present
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
 from manager.apps.state.app_state import AppState
-from manager.control.operations import Operations
-from manager.control.plan_context import PlanContext, planning
+from manager.operations.operations import Operations
+from manager.operations.plan_context import PlanContext, planning
 from manager.state.sidecars import linked_specs
 from manager.state.source_grants import as_job, held_grants
 from manager.store.draft import Draft

@@ -14,7 +14,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.render.target import Target
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.state.app_state import AppState
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.source_grants import held_grants
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited, current_caller

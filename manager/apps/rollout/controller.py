@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from manager.agents.node_queries import AskAgent
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock

@@ -18,7 +18,7 @@ from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.stored_steps import load, with_states
 from manager.apps.rollout.writer import RolloutWriter
 from manager.apps.state.app_records import AppRecords
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.waiting import wait_for_event

@@ -1,8 +1,8 @@
 """In-process implementation of the cluster interface of `shoal.common.deploy_checks`."""
 
-from manager.control.lookup import find_service
-from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
+from manager.operations.lookup import find_service
+from manager.operations.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import ServiceStatus
 from shoal.model.api.probes import Probe

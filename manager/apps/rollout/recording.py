@@ -13,9 +13,9 @@ from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import is_exited_server
 from manager.apps.specs.service_specs import has_open_replicas
-from manager.control.credentials import registry_auth_of
-from manager.control.operations import Operations
 from manager.ingress.traefik_service import proxy_service
+from manager.operations.credentials import registry_auth_of
+from manager.operations.operations import Operations
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped

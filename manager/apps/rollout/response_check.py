@@ -10,8 +10,8 @@ from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.specs.alarm import Alarm
 from manager.apps.status.app import service_status
-from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.state.serving import is_down
 from manager.state.view import View

@@ -20,11 +20,11 @@ from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updat
 from manager.apps.rollout.service_stops import starting, starting_again, stopping
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
-from manager.control.credentials import registry_auth_of, seal_registry_auth
-from manager.control.image_logins import kept_login
-from manager.control.operations import Operations
-from manager.control.services import ServiceUpdate, changed_service
-from manager.control.waking import waking
+from manager.operations.credentials import registry_auth_of, seal_registry_auth
+from manager.operations.image_logins import kept_login
+from manager.operations.operations import Operations
+from manager.operations.services import ServiceUpdate, changed_service
+from manager.operations.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.orchestrator.rolled_back_images import rejecting

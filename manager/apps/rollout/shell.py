@@ -8,7 +8,7 @@ from manager.apps.rollout.canary.gate import CanaryGate
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.rollout.states import Effect, Rollout, States, Write
 from manager.apps.rollout.step import step
-from manager.control.waking import waking
+from manager.operations.waking import waking
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.errors import ClusterError, Conflict, Unavailable

@@ -14,7 +14,7 @@ from manager.apps.rollout.logins import open_logins
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.states import Rollout, States
 from manager.apps.specs.service_watch import blaming
-from manager.control.credentials import seal_registry_auth
+from manager.operations.credentials import seal_registry_auth
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.names import KEY_LABEL

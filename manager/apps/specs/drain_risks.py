@@ -16,10 +16,10 @@ from manager.orchestration.scheduler.volume_advice import (
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
-from manager.replication.status import why_no_failover
 from manager.state.member_groups import group_of
 from manager.state.serving import gets_requests
 from manager.state.view import View
+from manager.volumes.replication.status import why_no_failover
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.risks import RiskKind, RiskyChange

@@ -5,9 +5,9 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from manager.control.lookup import visible_networks, visible_payloads
-from manager.control.service_networks import resolve_networks
-from manager.control.spec_defaults import canonical_service
+from manager.operations.lookup import visible_networks, visible_payloads
+from manager.operations.service_networks import resolve_networks
+from manager.operations.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.state.replicas import effective_replicas

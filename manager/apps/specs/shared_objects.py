@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.control.lookup import visible_networks
-from manager.control.networks import canonical_network, check_subnets, in_use, users_of
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.lookup import visible_networks
+from manager.operations.networks import canonical_network, check_subnets, in_use, users_of
+from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.versions import app_of

@@ -13,7 +13,7 @@ from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_of, storing_edits
 from manager.apps.state.failed_values import judged_history
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator import spec_journal
 from manager.state import keyed_changes
 from manager.store.draft import Draft

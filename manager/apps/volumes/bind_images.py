@@ -7,7 +7,7 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.source_grants import held_grants, made_digests
 from manager.state.view import managers_in

@@ -30,7 +30,7 @@ from manager.apps.volumes.folder_sources import (
 )
 from manager.apps.volumes.seed_states import VolumeState, volume_states
 from manager.apps.volumes.writable_bind_advice import WritableBindAdvice
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.state.source_grants import ungranted
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited, current_caller

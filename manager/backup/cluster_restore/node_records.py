@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.membership.force_new_cluster import new_incarnation
+from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.state.view import View, managers_in
 from shoal.model.backup import HostState
 from shoal.model.changes import Change, Create, Update

@@ -30,8 +30,8 @@ from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
-from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
-from manager.membership.secret_files import ManagerFiles
+from manager.nodes.membership.etcd_member import EtcdHost, EtcdMember, manager_info
+from manager.nodes.membership.secret_files import ManagerFiles
 from manager.orchestration.orchestrator import waivers
 from manager.state import pauses
 from manager.state.keyed_changes import insert

@@ -19,9 +19,9 @@ from manager.apps.volumes.bind_volumes import admin_images, known_volumes
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.backup.definitions.lasting_release import lasting_release
 from manager.backup.volumes.coverage import volumes_of_app
-from manager.control.credentials import registry_auth_of
-from manager.control.lookup import visible_networks
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.credentials import registry_auth_of
+from manager.operations.lookup import visible_networks
+from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.lifecycle.one_shots import is_on_probation
 from manager.state.view import View

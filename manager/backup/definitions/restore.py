@@ -23,8 +23,8 @@ from manager.backup.volume_restore import restore_plan, restore_requests
 from manager.backup.volume_restore.cautions import about_doubts
 from manager.backup.volume_restore.restore_plan import Restoration
 from manager.backup.volumes.storages import Storages
-from manager.control.operations import Operations
-from manager.control.secrets_and_configs import new_secret
+from manager.operations.operations import Operations
+from manager.operations.secrets_and_configs import new_secret
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Plan

@@ -10,7 +10,7 @@ from manager.backup.storage.passphrase_notes import old_passphrases, revocation_
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.selection import protection_changed
 from manager.backup.volumes.storages import OpenVolumes, Storages
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from shoal.common.clock import Clock
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource

@@ -12,7 +12,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import restart_risks
 from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volumes.volume_users import services_using
-from manager.control.store_writer import WriteChecks
+from manager.operations.store_writer import WriteChecks
 from manager.orchestration.orchestrator.readiness import (
     PAUSED,
     finished_run,

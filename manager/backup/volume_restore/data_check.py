@@ -12,7 +12,7 @@ from manager.apps.plan.databases.servers import Product, clean_path, server_of
 from manager.apps.plan.databases.sites import Site, layout_of
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.control.credentials import registry_auth_of
+from manager.operations.credentials import registry_auth_of
 from manager.state.view import adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.versions import app_of

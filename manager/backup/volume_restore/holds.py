@@ -6,11 +6,11 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.backup.volume_restore.restore_plan import is_recreated
 from manager.backup.volumes.job_tools import JobTools
-from manager.control.wait_until import wait_until
+from manager.operations.wait_until import wait_until
 from manager.state.keyed_changes import insert
+from manager.volumes import moves as volume_moves
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import Unavailable

@@ -20,8 +20,8 @@ from manager.backup.volumes.restore_targets import (
 from manager.backup.volumes.selection import choose_names
 from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.replication.primary_only import why_not_restored
 from manager.state.view import View, primary_of
+from manager.volumes.replication.primary_only import why_not_restored
 from shoal.model.api.volume_backups import (
     PlannedVolume,
     RestorePlan,

@@ -9,14 +9,14 @@ from manager.backup.volume_restore.failures import cancelling, requesting
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.backup.volumes.volume_users import services_using
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.one_shots import is_on_probation, is_restored_server
 from manager.state.view import View
-from manager.volume_moves import new_hold
+from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.volume_backups import (
     RestoreRequest,

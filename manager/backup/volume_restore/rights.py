@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.volume_users import services_using
-from manager.control.store_writer import WriteChecks
+from manager.operations.store_writer import WriteChecks
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.model.access.privileges import refuse

@@ -27,7 +27,7 @@ from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.control.waking import waking
+from manager.operations.waking import waking
 from manager.orchestration.orchestrator.fallback import has_working_tasks
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.readiness import (

@@ -10,8 +10,8 @@ from manager.agents.node_queries import AskAgent
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
-from manager.control.operations import Operations
-from manager.control.store_writer import WriteChecks
+from manager.operations.operations import Operations
+from manager.operations.store_writer import WriteChecks
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -15,10 +15,10 @@ from manager.agents.job_streams import job_events
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
-from manager.control.credentials import RegistryLogins
-from manager.control.image_logins import source_login
-from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
+from manager.operations.credentials import RegistryLogins
+from manager.operations.image_logins import source_login
+from manager.operations.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from shoal.common.aio.stalls import awake_timeout

@@ -8,11 +8,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.access.app_views import service_names
-from manager.control.operations import Operations
 from manager.monitoring.alerts.channel_specs import HTTP, checked, destination_of, parse_url
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.messages import message_of
 from manager.monitoring.alerts.rules import ALL, settings_of
+from manager.operations.operations import Operations
 from manager.state.keyed_changes import put
 from manager.store.codec import encode
 from manager.store.commit import MAX_OPS

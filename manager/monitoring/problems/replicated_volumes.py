@@ -4,8 +4,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.replication.status import promotable_nodes, promote_command, volume_statuses
 from manager.state.view import View
+from manager.volumes.replication.status import (
+    promotable_nodes,
+    promote_command,
+    volume_statuses,
+)
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.api.replicated_volumes import CopyState, ReplicatedVolumeStatus, VolumeState
 

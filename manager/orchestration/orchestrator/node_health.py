@@ -4,7 +4,7 @@ Called when a node changes. The dispatcher deletes the session key of a silent n
 starts the grace period here. A node that never had a session stays UNKNOWN. A session marked as
 doubted (its manager seems dead) does not count, although its key lasts until the lease expires:
 a live agent opens a new one immediately. A host that responds while its daemons do not
-(`manager.membership.restart_grace` probes it) gets more time, and so does one whose probe has
+(`manager.nodes.membership.restart_grace` probes it) gets more time, and so does one whose probe has
 no result yet. After an announced restart that time is `RESTART_LIMIT`; a node that left gets
 none. If most nodes go silent together, the leader's own network is the likelier cause, so they
 get `MASS_SILENCE_LIMIT` instead of the grace period.
@@ -32,7 +32,7 @@ That is 3.5 s with the default heartbeat of 1 s, longer than a daemon restart (o
 seconds on a busy machine). A lost host is noticed after two heartbeats, or after 3 s when its
 manager's lease expires. So its node is down after 5.5 to 7 s; its tasks should run elsewhere
 after 8 s. A new leader notices the loss of the old leader's host immediately
-(`manager.membership.leader_failover`).
+(`manager.nodes.membership.leader_failover`).
 """
 FORCED_CLUSTER_GRACE = timedelta(seconds=20)
 """The minimum time after a forced new cluster before a node without a session is down. Agents
@@ -51,7 +51,7 @@ RECONNECT_SPREAD = timedelta(seconds=15)
 """How far apart agents may reconnect after an outage, because of their backoff."""
 LATE_RETURN = timedelta(seconds=0.5)
 """A node that reconnects this close to the end of the grace period still counts as silent: it
-missed the last probe of `manager.membership.restart_grace`.
+missed the last probe of `manager.nodes.membership.restart_grace`.
 """
 SAME_PROBE = timedelta(seconds=0.1)
 """Hosts whose sessions ended this close together are probed at the same time."""

@@ -1,7 +1,7 @@
 """The protocol between joining hosts and managers: paths, JSON bodies, errors.
 
 It is JSON over HTTPS, on the port after the managers' gRPC port. `join_client` is the client,
-`manager.membership.join_listener` the server.
+`manager.nodes.membership.join_listener` the server.
 """
 
 import ipaddress

@@ -1,4 +1,4 @@
-"""Validates cluster settings for `manager.control.cluster` and `docker swarm init`. Pure."""
+"""Validates cluster settings for `manager.operations.cluster` and `docker swarm init`. Pure."""
 
 from collections.abc import Sequence
 from ipaddress import IPv4Network

@@ -1,6 +1,6 @@
 """Validate the spec of a cluster network. Pure.
 
-`manager.control.networks` checks it against other networks.
+`manager.operations.networks` checks it against other networks.
 """
 
 import re

@@ -39,7 +39,7 @@ _COMMANDS = (
     "shoal.cli.__main__",
     "shoal.cli.install.install",
     "shoal.supervisor.command",
-    "manager.membership.upgrade.restart_command",
+    "manager.nodes.membership.upgrade.restart_command",
 )
 
 

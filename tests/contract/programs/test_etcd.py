@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from manager.backup.cluster.temporary_etcd import scratch_member
-from manager.membership.etcd_flags import PeerTLS
-from manager.membership.etcd_member import EtcdMember
-from manager.membership.etcd_membership import EtcdMembership
+from manager.nodes.membership.etcd_flags import PeerTLS
+from manager.nodes.membership.etcd_member import EtcdMember
+from manager.nodes.membership.etcd_membership import EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import OutcomeUnknown, Put
 from shoal.common.host.config import HostConfig

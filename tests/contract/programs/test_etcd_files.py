@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from manager.membership.integrity.data_files import find_damage
-from manager.membership.integrity.digests import current_revision, digest_at
+from manager.nodes.membership.integrity.data_files import find_damage
+from manager.nodes.membership.integrity.digests import current_revision, digest_at
 from manager.store.etcd import connect
 from manager.store.kv import DeleteRange, Put
 from tests import store_damage

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.git.credentials import new_deploy_key
+from manager.automation.git.credentials import new_deploy_key
 from shoal.cli.binds.git import tracked_files
 from shoal.cli.compose.origin import project_commit, project_origin, repository_name
 from shoal.cli.git_job import server as polls

@@ -6,7 +6,11 @@ from tempfile import TemporaryFile
 
 import pytest
 
-from manager.git.credentials import expected_fingerprints, fingerprint, new_deploy_key
+from manager.automation.git.credentials import (
+    expected_fingerprints,
+    fingerprint,
+    new_deploy_key,
+)
 from shoal.cli.client.endpoint import find_endpoint
 from shoal.cli.client.ssh import SSH_FAILED, SshLogin, for_any_shell
 from shoal.cli.git_job.server import scan_host_keys

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import ClientSession, UnixConnector
 
-from manager.gateway.listener import listen_when_wanted
+from manager.api.gateway.listener import listen_when_wanted
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
@@ -16,7 +16,9 @@ from tests.unit.manager.api.manager_api import Client, running_manager
 @pytest.fixture
 def clock(monkeypatch) -> SteppedClock:
     made = SteppedClock()
-    monkeypatch.setattr("manager.gateway.login.monotonic", lambda: made.ahead.total_seconds())
+    monkeypatch.setattr(
+        "manager.api.gateway.login.monotonic", lambda: made.ahead.total_seconds()
+    )
     return made
 
 

@@ -9,7 +9,7 @@ from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.settings import SECRET, VARIABLE
 from manager.apps.specs.spec_entries import container_of, environment_of
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.api.app_settings import SecretsChange, Setting, VariablesChange

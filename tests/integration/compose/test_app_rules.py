@@ -13,7 +13,7 @@ from manager.apps.specs.service_specs import with_replicas
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger

@@ -8,7 +8,7 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import SingleChanges
 from manager.apps.records.versions import stored_versions
 from manager.apps.status.history import history
-from manager.control.credentials import registry_auth_of
+from manager.operations.credentials import registry_auth_of
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.services import ServiceChange
 from shoal.model.apps.versions import EDIT

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from manager.access.visible_objects import VisibleObjects
+from manager.api.gateway.app_responses import confine
 from manager.apps.commands.image_update import update_intent
+from manager.automation.outdated_images.check import check_apps
 from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
-from manager.control.credentials import registry_auth_of
-from manager.control.image_logins import login_of, source_login
-from manager.gateway.app_responses import confine
-from manager.outdated.check import check_apps
+from manager.operations.credentials import registry_auth_of
+from manager.operations.image_logins import login_of, source_login
 from manager.state import pauses
 from manager.state.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller
@@ -37,7 +37,7 @@ from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
 from tests.unit.manager.apps.test_volume_removal import Nodes, volume
-from tests.unit.manager.git.git_cluster import GitCluster, deployed, with_git
+from tests.unit.manager.automation.git.git_cluster import GitCluster, deployed, with_git
 
 TOKEN = replace(person("ci", "deployer", "shop"), via="")  # so it needs no stored account
 DEPLOYER = replace(TOKEN, name="dev", role="deployer")

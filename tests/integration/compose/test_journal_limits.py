@@ -11,7 +11,7 @@ from manager.apps.records.manual_edits import edits_of
 from manager.apps.records.versions import next_version, stored_versions
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.history import history
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import RunRequest
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.journal import SpecJournal

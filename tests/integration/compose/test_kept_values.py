@@ -6,7 +6,7 @@ from manager.apps.files.withheld import Withheld
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import resolved
 from manager.apps.specs.spec_entries import container_of
-from manager.control.secrets_and_configs import secret_bytes
+from manager.operations.secrets_and_configs import secret_bytes
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import TaskStatus

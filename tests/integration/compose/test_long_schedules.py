@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.single_changes import SingleChanges
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from manager.orchestration.orchestrator import cron_jobs
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import InvalidArgument

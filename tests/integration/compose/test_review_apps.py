@@ -23,11 +23,11 @@ from manager.apps.records.settings import SECRET, VARIABLE
 from manager.apps.records.source_history import app_files
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.volume_removal import VolumeNodes
+from manager.automation.review_apps.claims import ending
+from manager.automation.review_apps.requests import claim_review
 from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
-from manager.control.secrets_and_configs import secret_bytes
-from manager.reviews.claims import ending
-from manager.reviews.requests import claim_review
+from manager.operations.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.compose.project import ProjectOptions

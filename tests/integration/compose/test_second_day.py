@@ -22,7 +22,7 @@ from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_container_data import Nodes
 from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
-from tests.unit.manager.git.git_cluster import GitCluster, with_git
+from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
 
 
 def compose(**services: str) -> str:

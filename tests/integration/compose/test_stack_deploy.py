@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from manager.apps.networks.completion import with_networking
 from manager.apps.status.history import history
-from manager.control.networks import canonical_network
-from manager.control.service_networks import resolve_networks
-from manager.control.spec_defaults import canonical_service
+from manager.operations.networks import canonical_network
+from manager.operations.service_networks import resolve_networks
+from manager.operations.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.slots import compare_specs
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.shoal_labels import ALIASES, REPLACE

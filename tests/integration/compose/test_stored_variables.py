@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.records.versions import stored_versions
-from manager.control.wait_until import wait_until
+from manager.operations.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.app_settings import VariablesChange
 from shoal.model.apps.compose_files import ComposeFiles

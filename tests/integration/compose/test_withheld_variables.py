@@ -15,10 +15,10 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.files import uses
 from manager.apps.files.withholding import recorded
 from manager.apps.specs.spec_entries import entry_for, with_container, with_entries
-from manager.control.plan_context import current_plan
-from manager.control.services import ServiceUpdate
-from manager.control.wait_until import wait_until
 from manager.daemon import app_controllers
+from manager.operations.plan_context import current_plan
+from manager.operations.services import ServiceUpdate
+from manager.operations.wait_until import wait_until
 from manager.store.kv import NoSpace, Put
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import VariablesChange

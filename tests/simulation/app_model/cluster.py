@@ -7,13 +7,13 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.autoscaling.sleep import Sleep
-from manager.control.secrets_and_configs import secret_bytes
-from manager.control.waking import Waker
+from manager.automation.autoscaling.sleep import Sleep
 from manager.ingress.traefik_service import proxy_tasks
+from manager.ingress.traffic.watch import TrafficWatch
+from manager.operations.secrets_and_configs import secret_bytes
+from manager.operations.waking import Waker
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
-from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.api.app import cluster_api
+from manager.automation.git import polling
 from manager.backup.definitions.saving import DefinitionBackups
 from manager.backup.images.tools import ImageTools
 from manager.backup.volume_controller import VolumeBackups
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.storages import Storages
-from manager.git import polling
 from manager.images import copies
 from manager.orchestration.control_loop.table import TABLE
 from manager.store import feed, leader_lease

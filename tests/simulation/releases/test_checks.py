@@ -6,7 +6,7 @@ import pytest
 
 from manager.apps.rollout.canary import standing
 from manager.apps.rollout.controller import Rollouts
-from manager.autoscaling.policy import Policy, Scaling
+from manager.automation.autoscaling.policy import Policy, Scaling
 from shoal.model.changes import NOTHING
 from tests.simulation.planted_faults import planted
 from tests.simulation.releases.scripts import play, replace_leader

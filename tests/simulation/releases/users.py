@@ -12,7 +12,7 @@ from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.removal import AppRemover
 from manager.apps.commands.stop import Stop
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.model.api.apps import DeployEvent, DeployRequest, RollbackRequest, Verdict
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.assignment import AssignedTask

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
-from manager.control.waking import Waker
+from manager.operations.waking import Waker
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from tests.simulation.hosts import Host

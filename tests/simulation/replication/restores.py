@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from manager.backup.cluster.snapshot import Record, write_records
 from manager.backup.cluster_restore import node_records
 from manager.backup.cluster_restore.restorer import Step, steps
-from manager.membership.force_new_cluster import new_incarnation
+from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.kv import KV, Prefix

@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from manager.ca.authority import Subject
 from manager.ca.tokens import TokenPair, new_tokens, role_of_token
-from manager.membership.join_listener import (
+from manager.nodes.membership.join_listener import (
     JoiningHost,
     JoiningListener,
     Limits,

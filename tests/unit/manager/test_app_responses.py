@@ -3,7 +3,7 @@
 import json
 from types import SimpleNamespace
 
-from manager.gateway.app_responses import confine
+from manager.api.gateway.app_responses import confine
 from manager.store.tables import Tables
 from shoal.model.api import docker_routes
 

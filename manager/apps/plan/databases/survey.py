@@ -20,9 +20,9 @@ from manager.apps.plan.databases.transitions import postgres_transition, series_
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.control.credentials import registry_auth_of
-from manager.control.image_logins import caller_logins
-from manager.control.operations import Operations
+from manager.operations.credentials import registry_auth_of
+from manager.operations.image_logins import caller_logins
+from manager.operations.operations import Operations
 from manager.state.view import View, adopted_volumes
 from manager.store.draft import Draft
 from manager.store.tables import Tables

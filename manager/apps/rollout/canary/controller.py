@@ -27,7 +27,7 @@ from manager.apps.specs.service_watch import (
     new_watch,
 )
 from manager.apps.status.canaries import uncounted_nodes, watched_of
-from manager.control.operations import Operations
+from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest

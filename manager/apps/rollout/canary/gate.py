@@ -11,10 +11,10 @@ from manager.apps.plan.canary.eligibility import obstacle
 from manager.apps.plan.canary.planning import require_canary_nodes
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
-from manager.control.credentials import seal_registry_auth
-from manager.control.image_logins import kept_login
-from manager.control.operations import Operations
-from manager.control.services import new_service
+from manager.operations.credentials import seal_registry_auth
+from manager.operations.image_logins import kept_login
+from manager.operations.operations import Operations
+from manager.operations.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
 from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted

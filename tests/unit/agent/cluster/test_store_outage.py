@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from agent.cluster.store_outage import CHECK_SECONDS, RECOVERED_SECONDS, StoreOutage
 from manager.api.wire.nodes import reachability
-from manager.membership.integrity.problems import unavailable
 from manager.monitoring.problems.quorum import quorum_of
+from manager.nodes.membership.integrity.problems import unavailable
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.objects import EngineDescription, ManagerInfo, Node, NodeDescription
 from shoal.model.states import NodeState, Reachability

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from manager.access.sessions import Principal
-from manager.gateway.authorization import Client, Gateway
+from manager.api.gateway.authorization import Client, Gateway
 from manager.store import keys
 from manager.store.kv import DeleteRange
 from manager.store.read_barrier import NO_LEADER

@@ -23,11 +23,11 @@ from manager.api.app import cluster_api
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
-from manager.control.networks import ingress_network
-from manager.control.operations import RandomSources
 from manager.daemon.controller_table import CONTROLLERS
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.ingress.service_probes import ProbeService
+from manager.operations.networks import ingress_network
+from manager.operations.operations import RandomSources
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit

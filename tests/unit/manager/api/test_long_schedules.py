@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.settings.schedule import set_schedule
-from manager.control.services import ServiceUpdate, changed_service
+from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
 from manager.orchestration.orchestrator.refresh_schedules import why_no_refresh
 from manager.store.encryption import Sealer

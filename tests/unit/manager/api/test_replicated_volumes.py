@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.replication.conversion import PlainVolume, plan_replication
+from manager.volumes.replication.conversion import PlainVolume, plan_replication
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.audit import Caller, CallerKind

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.state.keyed_changes import insert
+from manager.volumes import moves as volume_moves
 from shoal.model.api.app_lifecycle import CopyRequest
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest
 from shoal.model.capabilities import OWN_CAPABILITIES

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
 from manager.apps.intents.kinds import DataSwap
-from manager.scheduled_updates import controller
+from manager.automation.scheduled_updates import controller
 from shoal.model.api.apps import DeployRequest, RollbackRequest
 from shoal.model.api.image_launch import ImageLaunch
 from shoal.model.capabilities import OWN_CAPABILITIES

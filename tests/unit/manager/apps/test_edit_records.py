@@ -14,7 +14,7 @@ from manager.apps.records.source_history import app_files
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.app_records import AppRecords
 from manager.apps.state.followed_tags import Fixed, followed_tags
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.objects import TaskStatus
 from shoal.model.spec.service import ServiceSpec

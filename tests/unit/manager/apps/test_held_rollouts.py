@@ -11,7 +11,7 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.kinds import ChangeValues
 from manager.apps.records.history import KEPT_VERSIONS
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SettingsChange

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
-from manager.volume_moves import new_hold
+from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.host_paths import PathKind, PathState
 from shoal.model.api.volume_transfer import HoldRequest

@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.credentials import registry_auth_of
+from manager.operations.credentials import registry_auth_of
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth

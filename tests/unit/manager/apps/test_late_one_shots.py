@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.app import app_status
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from manager.orchestration.orchestrator import uptimes
 from manager.orchestration.orchestrator.one_shots import conversion
 from manager.orchestration.orchestrator.spec_journal import entries_of

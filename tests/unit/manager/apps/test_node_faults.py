@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from manager.orchestration.orchestrator.readiness import update_state
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update

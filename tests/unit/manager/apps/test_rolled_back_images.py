@@ -8,10 +8,10 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.specs.spec_entries import with_container
-from manager.control.services import ServiceUpdate
+from manager.automation.outdated_images.check import check_apps, saving
+from manager.automation.outdated_images.report import image_statuses
+from manager.operations.services import ServiceUpdate
 from manager.orchestration.orchestrator.rolled_back_images import KEPT_PER_TAG, rejecting
-from manager.outdated.check import check_apps, saving
-from manager.outdated.report import image_statuses
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.changes import Delete

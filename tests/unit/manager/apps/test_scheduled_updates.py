@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.plan import pipeline
 from manager.apps.records.rejected_images import rejected_images
-from manager.control.services import ServiceUpdate
-from manager.git.branches import successor
+from manager.automation.git.branches import successor
 from manager.monitoring.alerts.rules import is_alerted
 from manager.monitoring.problems.scheduled_updates import failed_updates
+from manager.operations.services import ServiceUpdate
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit

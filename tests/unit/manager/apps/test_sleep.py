@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.status.app import app_status
-from manager.autoscaling.sleep import CLOSED_SECONDS, Sleep
-from manager.control.waking import Waker
+from manager.automation.autoscaling.sleep import CLOSED_SECONDS, Sleep
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_spec, proxy_tasks
+from manager.ingress.traffic.watch import TrafficWatch
 from manager.monitoring.problems.service_state import standing_of
+from manager.operations.waking import Waker
 from manager.state.replicas import is_asleep
-from manager.traffic.watch import TrafficWatch
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, PermissionDenied
 from shoal.model.ingress.api import IngressSpec

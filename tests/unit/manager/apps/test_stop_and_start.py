@@ -11,8 +11,8 @@ from manager.apps.commands.stop import Stop
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.records.versions import stored_versions
 from manager.apps.status.app import app_status
-from manager.control.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
+from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.lifecycle import ServiceStop

@@ -10,7 +10,7 @@ from manager.api.live.drain_forecast import drain_forecast
 from manager.apps.specs.drain_risks import drain_risks
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
-from manager.volume_moves import new_hold
+from manager.volumes.moves import new_hold
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create, Update
 from shoal.model.replication.records import Phase, ReplicatedVolume

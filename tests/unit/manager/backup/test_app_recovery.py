@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.records.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
-from manager.control.credentials import registry_auth_of
+from manager.operations.credentials import registry_auth_of
 from manager.state.lifecycle.one_shots import is_on_probation
 from manager.state.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as

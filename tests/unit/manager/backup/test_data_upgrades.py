@@ -11,7 +11,7 @@ from manager.apps.plan.databases.switches import kept_copies
 from manager.backup.volume_restore.switch_job import NODE_WAIT
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_holds import users_of
-from manager.volume_moves import new_hold
+from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps import DataRollbackRequest
 from shoal.model.api.volume_transfer import HoldRequest

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.backup.volumes.restore_targets import targets_of
 from manager.state.view import incarnation_of
+from manager.volumes import moves as volume_moves
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create

@@ -11,7 +11,7 @@ from manager.backup.cluster_restore.report import notes
 from manager.backup.volumes.restore_targets import is_homeless, targets_of
 from manager.dispatcher.volumes import assigned_volumes
 from manager.monitoring.problems.volumes import volume_actions
-from manager.volume_moves import finish, new_hold
+from manager.volumes.moves import finish, new_hold
 from shoal.model.api.volume_transfer import HoldRequest, VolumeHold
 from shoal.model.apps.versions import AppVersion
 from shoal.model.assignment import AssignedVolumes, ClaimedVolume

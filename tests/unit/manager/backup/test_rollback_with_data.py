@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.coming_specs import coming_view
-from manager.control.services import ServiceUpdate
+from manager.operations.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps import DataRollbackRequest
 from shoal.model.api.canaries import CanaryOptions

@@ -15,7 +15,7 @@ from manager.backup.cluster.snapshot import read_snapshot
 from manager.backup.cluster.status import backup_status, begun_backup, overdue
 from manager.backup.settings.schedule import run_now, set_schedule
 from manager.backup.storage_names import storage_name
-from manager.control.wait_until import wait_until
+from manager.operations.wait_until import wait_until
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put

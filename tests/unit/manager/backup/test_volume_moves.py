@@ -7,7 +7,7 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.control_loop.table import TABLE
 from manager.reboots.obstacles import before_moves, before_order
 from manager.store.tables import Tables
-from manager.volume_moves import (
+from manager.volumes.moves import (
     awaited_reboot,
     finish,
     new_hold,

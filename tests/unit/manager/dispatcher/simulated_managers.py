@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from agent.cluster.assignments import NOTHING, merge
-from manager.control.operations import RandomSources
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.assignments import DecryptedSecrets
+from manager.operations.operations import RandomSources
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.election import Candidate

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.node_holders import Verdict, judge, with_holder_heard
-from manager.membership.manager_addresses import unless_elsewhere, update_own_records
-from manager.membership.node_copies import NodeCopies
 from manager.monitoring.problems.copied_nodes import copied_nodes
+from manager.nodes.membership.manager_addresses import unless_elsewhere, update_own_records
+from manager.nodes.membership.node_copies import NodeCopies
 from manager.store.commit import Commit
 from manager.store.tables import Tables
 from shoal.common.host.config import HostConfig

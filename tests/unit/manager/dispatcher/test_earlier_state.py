@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.membership.force_new_cluster import new_incarnation
+from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.election import Candidate

@@ -8,7 +8,7 @@ import pytest
 
 from agent.disk.damage_review import DamageReview
 from manager.ca.authority import ClusterAuthority, EtcdAuthority
-from manager.membership.secret_files import ManagerFiles
+from manager.nodes.membership.secret_files import ManagerFiles
 from shoal.cli.doctor.finding import CheckedHost
 from shoal.cli.doctor.state_files import state_files
 from shoal.common.cluster.advertise import Advertised, save_choice

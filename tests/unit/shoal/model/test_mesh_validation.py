@@ -13,7 +13,7 @@ from shoal.model.validate.mesh import (
     check_topology,
     usable_report,
 )
-from tests.unit.manager.mesh.meshed import SUBNET, candidate, key_of
+from tests.unit.manager.nodes.mesh.meshed import SUBNET, candidate, key_of
 
 PEER = candidate("a").as_peer("10.31.192.1")
 

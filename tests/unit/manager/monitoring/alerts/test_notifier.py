@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from manager.control.operations import Operations
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.local_copy import LocalCopy
@@ -23,6 +22,7 @@ from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
 from manager.monitoring.alerts.rules import Tracker
 from manager.monitoring.alerts.status import alerts_status
+from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context, Reconcile
 from manager.store import keys
 from manager.store.election import Candidate

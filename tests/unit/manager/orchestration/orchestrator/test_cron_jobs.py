@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.status.app import service_status
-from manager.control.services import ServiceUpdate, changed_service
+from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_schedule, next_run
 from manager.orchestration.orchestrator.readiness import readiness_of
 from shoal.model.errors import InvalidArgument

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.wire.tasks import task_json
-from manager.control.list_filters import list_tasks
+from manager.operations.list_filters import list_tasks
 from manager.orchestration.orchestrator.lost_tasks import REPORT_TIME
 from manager.state.serving import count_tasks
 from shoal.common.engine_http.query import Filters

@@ -10,7 +10,7 @@ from manager.monitoring.problems.facts import TaskOutput
 from manager.orchestration.scheduler import schedule
 from manager.state.serving import gets_requests
 from manager.state.sidecars import joined_tasks
-from manager.volume_moves import new_hold
+from manager.volumes.moves import new_hold
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.port_readiness import closed_port_message

@@ -5,12 +5,12 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.dispatcher.volumes import assigned_volumes
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.volumes import left_behind
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
+from manager.volumes import moves as volume_moves
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Delete

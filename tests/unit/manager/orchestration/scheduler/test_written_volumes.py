@@ -5,13 +5,13 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager import volume_moves
 from manager.api.live.drain_forecast import drain_forecast
 from manager.monitoring.node_ties import NodeTies
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
 from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
+from manager.volumes import moves as volume_moves
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import (
     ABANDON_VOLUMES,

@@ -18,7 +18,7 @@ from shoal.model.changes import Group
 from shoal.model.mesh import MeshMember, MeshTopology
 from shoal.model.public_addresses import NodeAddresses
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, manager_api
-from tests.unit.manager.mesh.meshed import (
+from tests.unit.manager.nodes.mesh.meshed import (
     ADDRESSES,
     NEXT,
     SUBNET,

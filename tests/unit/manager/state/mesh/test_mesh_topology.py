@@ -8,7 +8,7 @@ from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID, NodeID
 from shoal.model.mesh import NodeMeshReport
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, node_of, running_manager
-from tests.unit.manager.mesh.meshed import (
+from tests.unit.manager.nodes.mesh.meshed import (
     ADDRESSES,
     NEXT,
     SUBNET,

@@ -14,8 +14,8 @@ from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 
-from manager.replication.status import without_quorum
 from manager.store.read_barrier import NO_LEADER
+from manager.volumes.replication.status import without_quorum
 from shoal.common.clock import monotonic
 from shoal.model.api import shoal_routes
 from shoal.model.api.dns import DnsStatus

@@ -9,8 +9,8 @@ from functools import wraps
 import pytest
 
 from manager.ca.tokens import new_tokens
-from manager.membership import join_listener
-from manager.membership.join_listener import Limits
+from manager.nodes.membership import join_listener
+from manager.nodes.membership.join_listener import Limits
 from shoal.common.aio.rate_limit import Rate
 from shoal.common.cluster.join_client import (
     JoiningHost,

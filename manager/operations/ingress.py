@@ -1,0 +1,105 @@
+"""Turns the ingress on and off: stores its settings and manages the Traefik service."""
+
+from cryptography import x509
+from msgspec.structs import replace
+
+from manager.ingress.front_proxies import changed_proxies, front_proxies
+from manager.ingress.port_conflicts import how_to_free, web_ports
+from manager.ingress.status import ingress_status
+from manager.ingress.traefik_service import proxy_service, proxy_spec
+from manager.operations.services import Services, ServiceUpdate
+from manager.operations.store_writer import StoreWriter
+from manager.state.capabilities import has_capability
+from manager.state.keyed_changes import edit, put
+from manager.state.view import View
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Group
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.front_proxies import FrontProxies
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.validate.ingress import check_ingress
+
+
+class IngressSwitch:
+    """Turns the ingress on and off; both operations are idempotent."""
+
+    def __init__(self, writer: StoreWriter, view: View, services: Services) -> None:
+        self._writer = writer
+        self._view = view
+        self._services = services
+
+    async def turn_on(
+        self,
+        spec: IngressSpec,
+        *,
+        trusted_proxies: tuple[str, ...] | None = None,
+        proxy_protocol: tuple[str, ...] | None = None,
+    ) -> None:
+        """Store the settings and deploy Traefik, restarting it only if changed or failed.
+
+        A list of proxies that is None stays as it is.
+        """
+        check_ingress(spec)
+        _check_ca(spec.acme_ca)
+
+        def decide() -> tuple[Group, FrontProxies]:
+            proxies = changed_proxies(self._view, trusted_proxies, proxy_protocol)
+            _check_cluster(self._view)
+            changes = edit(self._view, IngressSettings, SETTINGS, None, spec=spec)
+            if proxies != front_proxies(self._view):
+                changes += (put(self._view, proxies),)
+            return Group(changes, "ingress settings changed"), proxies
+
+        proxies = await self._writer.write(decide)
+        service = proxy_service(self._view)
+        wanted = proxy_spec(spec, service, proxies)
+        if service is None:
+            await self._services.create(wanted)
+            return
+        has_failed = any(host.state == "failed" for host in ingress_status(self._view).hosts)
+        forced = service.spec.task_template.force_update + has_failed
+        wanted = replace(
+            wanted, task_template=replace(wanted.task_template, force_update=forced)
+        )
+        await self._services.update(
+            service.id, ServiceUpdate(spec=wanted, version=service.version)
+        )
+
+    async def turn_off(self) -> None:
+        """Remove Traefik; settings and certificates are kept."""
+        if (service := proxy_service(self._view)) is not None:
+            await self._services.remove(service.id)
+
+
+def _check_ca(pem: str) -> None:
+    try:
+        if pem:
+            x509.load_pem_x509_certificates(pem.encode())
+    except ValueError as error:
+        raise InvalidArgument("--acme-ca: expected a file with PEM certificates") from error
+
+
+def _check_cluster(view: View) -> None:
+    own = proxy_service(view)
+    holders = [
+        how_to_free(service.spec)
+        for service in view.services()
+        if service is not own and web_ports(service.spec)
+    ]
+    if holders:
+        raise FailedPrecondition(
+            f"the ingress needs ports 80 and 443, but {'; and '.join(holders)}"
+        )
+    if own is None and view.service_named(PROXY_SERVICE) is not None:
+        raise FailedPrecondition(
+            f"the ingress needs the name of service {PROXY_SERVICE}: remove it"
+        )
+    managers = (node for node in view.nodes() if node.manager and node.description)
+    if old := [
+        node.hostname for node in managers if not has_capability(view, node, Capability.INGRESS)
+    ]:
+        raise FailedPrecondition(
+            f"the ingress needs this version of Shoal on all managers: upgrade {', '.join(old)}"
+        )
