@@ -12,7 +12,7 @@ import structlog
 
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.nodes.membership.port_probe import Probe, probe_all
-from manager.orchestration.orchestrator.node_health import in_grace_period
+from manager.orchestration.nodes.node_health import in_grace_period
 from manager.state.view import managers_in
 from manager.store.memory import Memory
 from shoal.common.clock import monotonic

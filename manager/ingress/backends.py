@@ -6,8 +6,8 @@ import msgspec
 from msgspec import field
 
 from manager.ingress.traefik_service import proxy_service
-from manager.orchestration.orchestrator.slots import comparable_template
-from manager.orchestration.orchestrator.update_rules import rolls_back
+from manager.orchestration.tasks.slots import comparable_template
+from manager.orchestration.tasks.update_rules import rolls_back
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.sidecars import task_with_network
 from manager.state.view import View

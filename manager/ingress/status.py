@@ -10,7 +10,7 @@ from manager.ingress.traefik_service import (
     proxy_service,
     proxy_tasks,
 )
-from manager.orchestration.orchestrator.global_nodes import constraints_of
+from manager.orchestration.tasks.global_nodes import constraints_of
 from manager.state.capabilities import has_capability
 from manager.state.serving import is_down, is_wanted_and_running
 from manager.state.view import (

@@ -20,7 +20,7 @@ from typing_extensions import override
 from manager.ingress.backends import servers_of
 from manager.ingress.middlewares_and_services import Definitions
 from manager.ingress.traefik_service import ingress_nodes
-from manager.orchestration.orchestrator.slots import comparable_template
+from manager.orchestration.tasks.slots import comparable_template
 from manager.state.capabilities import has_capability
 from manager.state.serving import gets_requests, is_deployed_app
 from manager.state.view import View

@@ -6,7 +6,7 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.versions import running_rollout
 from manager.apps.status.history import services_behind
 from manager.monitoring.problems.facts import PartialApp
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_sees

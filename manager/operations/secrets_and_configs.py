@@ -3,7 +3,7 @@
 Their data never changes. With the label `shoal.replace`, an update with new data creates a new
 object of the same name, and `docker stack deploy` updates the services to use it. The old one
 stays as long as services use it or could roll back to it
-(`manager.orchestration.orchestrator.task_reaper` deletes it). The dispatcher sends payloads to
+(`manager.orchestration.restarts.task_reaper` deletes it). The dispatcher sends payloads to
 tasks. The store prevents the removal of payloads that are in use.
 """
 

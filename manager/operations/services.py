@@ -18,9 +18,9 @@ from manager.operations.service_names import random_name
 from manager.operations.service_networks import resolve_networks
 from manager.operations.spec_defaults import canonical_service, updated_endpoint
 from manager.operations.store_writer import StoreWriter
-from manager.orchestration.orchestrator.cron_jobs import check_new_schedules, check_schedule
-from manager.orchestration.orchestrator.refresh_schedules import check_update_schedule
-from manager.orchestration.orchestrator.spec_journal import journaled
+from manager.orchestration.services.cron_jobs import check_new_schedules, check_schedule
+from manager.orchestration.services.refresh_schedules import check_update_schedule
+from manager.orchestration.updates.journal_entries import journaled
 from manager.state.keyed_changes import delete, insert
 from manager.state.sidecars import owner_cycle
 from manager.state.view import View

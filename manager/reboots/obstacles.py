@@ -7,14 +7,14 @@ from shlex import quote
 
 from manager.apps.specs.member_readiness import Presence, Presences
 from manager.backup.cluster.status import backup_status
-from manager.orchestration.orchestrator.readiness import (
+from manager.orchestration.tasks.readiness import (
     IN_PROGRESS,
     PAUSED,
     readiness_of,
     trouble_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import OutdatedTasks
+from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.member_groups import group_of
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View, is_shutting_down

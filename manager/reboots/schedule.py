@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.backup.due import next_time
-from manager.orchestration.orchestrator.clock_skew import is_before_correction
+from manager.orchestration.tasks.clock_skew import is_before_correction
 from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
 from manager.state.keyed_changes import put
 from manager.state.pauses import REBOOTS

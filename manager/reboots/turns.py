@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
 from manager.ingress.dns.presence import dns_presence
-from manager.orchestration.orchestrator.shutdowns import moves_are_done, tasks_in_grace
+from manager.orchestration.nodes.shutdowns import moves_are_done, tasks_in_grace
 from manager.reboots import obstacles
 from manager.reboots.requests import LIMIT, boot_of, ended, rank, refusal, why_needed
 from manager.state.keyed_changes import insert

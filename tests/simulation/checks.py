@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from manager.operations.spec_defaults import canonical_service
-from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
+from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Event
 from shoal.model.defaults import is_host_port, protocol_of, update_rule

@@ -7,7 +7,7 @@ checks that tasks with the right spec are never touched.
 
 from collections.abc import Iterable, Sequence
 
-from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot
+from manager.orchestration.tasks.slots import OutdatedTasks, by_slot
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.view import is_shutting_down
 from shoal.model.defaults import is_job

@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Iterable
 
-from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
+from manager.orchestration.tasks.new_tasks import iteration_of
+from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from shoal.model.defaults import Mode, job_size, mode_of, restart_rule
 from shoal.model.objects import Service, Task
 from shoal.model.states import RestartCondition, TaskState

@@ -15,15 +15,12 @@ from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.orchestration.allocator import networks, node_subnets
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
-from manager.orchestration.orchestrator import (
-    constraint_enforcer,
-    replicated_mode,
-    restart,
-    rolling_update,
-    task_reaper,
-)
-from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.nodes import constraint_enforcer
+from manager.orchestration.restarts import task_reaper, task_restarts
 from manager.orchestration.scheduler import schedule
+from manager.orchestration.services import replicated_mode
+from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.updates import rolling_update
 from manager.state.serving import awaits_successor
 from manager.state.view import NodeTotals, View
 from manager.store.kv import KV
@@ -169,7 +166,7 @@ def _start(
         Group((Update(msgspec.structs.replace(task, desired_state=TaskState.RUNNING)),))
         for task in held
     )
-    return Decision(groups=eager) if eager else restart.decide(view, key, now, ids)
+    return Decision(groups=eager) if eager else task_restarts.decide(view, key, now, ids)
 
 
 def reap_what_lives(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -199,7 +196,7 @@ def one_too_many(view: View, key: str, now: datetime, ids: IdSource) -> Decision
 def keep_what_was_taken_back(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Keep all tasks of a slot, also those of cancelled versions."""
     decision = replicated_mode.decide(view, key, now, ids)
-    groups = tuple(group for group in decision.groups if group.reason != restart.TOO_MANY)
+    groups = tuple(group for group in decision.groups if group.reason != task_restarts.TOO_MANY)
     return msgspec.structs.replace(decision, groups=groups)
 
 
@@ -354,6 +351,6 @@ def stop_tasks_of_down_nodes(view: View, key: str, now: datetime, ids: IdSource)
     service = view.service(ServiceID(key))
     lost = [t for t in view.tasks_of_service(ServiceID(key)) if awaits_successor(view, t)]
     if service is None or not lost:
-        return restart.decide(view, key, now, ids)
+        return task_restarts.decide(view, key, now, ids)
     make = TaskMaker(view, service, now, ids)
     return Decision(groups=tuple(Group((make.stop(task, "down"),)) for task in lost))

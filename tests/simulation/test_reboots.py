@@ -6,7 +6,7 @@ from collections.abc import Awaitable
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.shutdowns import moves_are_done
+from manager.orchestration.nodes.shutdowns import moves_are_done
 from manager.state.serving import gets_requests
 from manager.state.view import is_shutting_down
 from shoal.model.changes import Change, Create, Delete, Group

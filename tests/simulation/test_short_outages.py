@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.node_health import MASS_SILENCE_LIMIT
+from manager.orchestration.nodes.node_health import MASS_SILENCE_LIMIT
 from shoal.model.container import Mount
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import ABANDON_VOLUMES

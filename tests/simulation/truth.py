@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec import Struct
 
-from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.orchestration.tasks.slots import slot_key_of
 from manager.store import kv
 from manager.store.election import Candidate
 from manager.store.keys import LEADER_KEY, ROOT

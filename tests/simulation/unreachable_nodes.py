@@ -4,7 +4,7 @@ It may be stopped once a replacement has taken over, and for every reason that w
 it on a reachable node.
 """
 
-from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.orchestration.tasks.slots import slot_key_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.view import creation_order
 from manager.store.keys import object_key

@@ -10,8 +10,8 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished, slot_key_of
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
+from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished, slot_key_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.view import creation_order, machine_of
 from shoal.model.changes import Event

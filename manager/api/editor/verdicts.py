@@ -25,8 +25,8 @@ from manager.apps.specs.service_watch import (
 from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.apps.status.app import service_status
 from manager.operations.lookup import find_service
-from manager.orchestration.orchestrator.readiness import readiness_of, update_state, waiting_of
-from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
+from manager.orchestration.tasks.readiness import readiness_of, update_state, waiting_of
+from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services

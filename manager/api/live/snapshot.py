@@ -12,7 +12,7 @@ from manager.api.live.rows import canary_mode, node_row, service_row, task_row
 from manager.apps.status.data_activity import data_activity
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
-from manager.orchestration.orchestrator.slots import OutdatedTasks
+from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.view import View, has_mesh
 from shoal import __version__
 from shoal.common.engine_http.callers import caller_sees

@@ -6,7 +6,7 @@ import msgspec
 
 from manager.api.wire.envelope import Json, envelope, instant
 from manager.api.wire.networks import swarm_network_json
-from manager.orchestration.orchestrator.slots import why_it_must_leave
+from manager.orchestration.tasks.slots import why_it_must_leave
 from manager.state.serving import awaits_successor, shown_desired_state
 from manager.state.view import View, ingress_of
 from shoal.model.defaults import endpoint_of, ingress_ports

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.apps.records.versions import missing_app
 from manager.apps.status.canaries import canaries_of, request_counts
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.orchestration.orchestrator.rolled_back_images import new_images, rejecting
+from manager.orchestration.updates.canary_ends import in_phase
+from manager.orchestration.updates.rolled_back_images import new_images, rejecting
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access.privileges import refuse
 from shoal.model.apps.versions import AppVersion

@@ -63,7 +63,7 @@ from manager.apps.volumes.volume_rows import VolumeRows
 from manager.operations.image_logins import caller_logins
 from manager.operations.operations import Operations
 from manager.operations.store_writer import ATTEMPTS
-from manager.orchestration.orchestrator.first_start_records import entering
+from manager.orchestration.services.first_start_records import entering
 from manager.state.data_locks import check_no_swap, check_unlocked
 from manager.state.keyed_changes import insert
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of

@@ -6,7 +6,7 @@ from shlex import quote
 from msgspec import Struct, field
 
 from manager.apps.plan.reruns import NeedsAdmin
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.ended_services import (
     left_to_admin,
     starts_with_deploy,

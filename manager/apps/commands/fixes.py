@@ -30,7 +30,7 @@ from manager.apps.status.canaries import running_canary
 from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.store.tables import tables_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event

@@ -25,7 +25,7 @@ from manager.operations.lookup import visible_networks, visible_payloads
 from manager.operations.networks import users_of
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
-from manager.orchestration.orchestrator.slots import unreachable
+from manager.orchestration.tasks.slots import unreachable
 from manager.state.capabilities import managers_have
 from manager.state.data_locks import check_no_swap
 from manager.state.keyed_changes import delete

@@ -14,7 +14,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import container_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.apps.project_binds import file_images

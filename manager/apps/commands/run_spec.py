@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import server_run
 from manager.apps.specs.spec_entries import container_of, entry_for
-from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.scheduler.volume_claims import shared_plugins
+from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View, is_stopped
 from shoal.model import run_options, shoal_labels
 from shoal.model.api.app_lifecycle import RunRequest

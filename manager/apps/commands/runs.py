@@ -1,6 +1,6 @@
 """Creates one-off tasks, and follows them for their clients.
 
-The leader does the rest (`manager.orchestration.orchestrator.one_off_tasks`). A run with a
+The leader does the rest (`manager.orchestration.services.one_off_tasks`). A run with a
 client has a lease, so it also ends if the client's manager dies.
 """
 
@@ -20,7 +20,7 @@ from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.operations import Operations
 from manager.operations.services import new_service
 from manager.operations.wait_until import wait_until
-from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.orchestration.tasks.readiness import trouble_of
 from manager.state.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted

@@ -12,12 +12,7 @@ from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import look_at, new_watch
 from manager.apps.status.app import app_status
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import (
-    IN_PROGRESS,
-    PAUSED,
-    Readiness,
-    update_state,
-)
+from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, Readiness, update_state
 from manager.state.serving import count_tasks
 from manager.state.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event

@@ -10,8 +10,8 @@ from manager.operations.credentials import seal_registry_auth
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, changed_service
-from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.orchestration.services.cron_jobs import check_new_schedules
+from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.services import SecretChange, ServiceChange, successor_name

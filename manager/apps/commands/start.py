@@ -25,7 +25,7 @@ from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped

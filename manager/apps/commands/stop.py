@@ -11,7 +11,7 @@ from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
-from manager.orchestration.orchestrator.slots import unreachable
+from manager.orchestration.tasks.slots import unreachable
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time

@@ -22,7 +22,7 @@ from manager.apps.state.app_records import AppRecords
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, Storing
-from manager.orchestration.orchestrator.spec_journal import entries_of, journaled, last_version
+from manager.orchestration.updates.journal_entries import entries_of, journaled, last_version
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables

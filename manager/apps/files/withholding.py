@@ -14,7 +14,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.spec_entries import entry_for, environment_of, secret_ids
 from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import secret_bytes
-from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.draft import Draft

@@ -12,7 +12,7 @@ from manager.apps.records.rejected_images import has_failed, rejected_images, sk
 from manager.apps.specs.service_specs import named, without_platforms
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.state.followed_tags import Fixed, FollowedTag
-from manager.orchestration.orchestrator.rolled_back_images import (
+from manager.orchestration.updates.rolled_back_images import (
     has_returned_to_deployed_image,
     rolled_back_images,
 )

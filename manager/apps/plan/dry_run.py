@@ -14,9 +14,9 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.waiting_notices import waiting_warnings
 from manager.orchestration.control_loop.table import TABLE
-from manager.orchestration.orchestrator import node_health
-from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of, waiting_of
-from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
+from manager.orchestration.nodes import node_health
+from manager.orchestration.tasks.readiness import NO_NODE, readiness_of, waiting_of
+from manager.orchestration.tasks.slots import OutdatedTasks, stopping
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables

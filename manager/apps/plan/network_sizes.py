@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.operations.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from shoal.model.apps.network_demand import NetworkDemand

@@ -48,9 +48,9 @@ from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.operations.secrets_and_configs import new_config, new_secret
 from manager.operations.services import ServiceUpdate, changed_service, new_service
-from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
-from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
-from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.services.cron_jobs import check_new_schedules
+from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
+from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.member_groups import groups_of_specs, specs_after
 from manager.state.view import View, is_stopped
 from manager.store.commit import fold

@@ -13,7 +13,7 @@ from manager.apps.specs.service_risks import service_risks
 from manager.apps.specs.service_specs import named, resolved
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.services import ServiceUpdate, changed_service
-from manager.orchestration.orchestrator.cron_jobs import check_new_schedules
+from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.state.view import View
 from manager.store.tables import Tables
 from shoal.model.api.problems import Request

@@ -10,8 +10,8 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import as_one_off, named
 from manager.apps.state.app_state import AppState
-from manager.orchestration.orchestrator.readiness import finished_run
-from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.tasks.readiness import finished_run
+from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.dependencies import all_dependencies
 from manager.state.lifecycle.ended_services import starts_with_deploy
 from manager.state.lifecycle.job_reruns import has_missed_replacement, why_not_again

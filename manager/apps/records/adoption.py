@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.specs.spec_entries import container_of
-from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.tasks.slots import has_same_tasks
+from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.view import View
 from shoal.model.apps.ledger import AppLedger, VersionFacts
 from shoal.model.apps.scale import is_same_spec

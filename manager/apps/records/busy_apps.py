@@ -1,7 +1,7 @@
 """Tells what an update of images must wait for. Pure."""
 
 from manager.apps.records.versions import running_rollout
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.lifecycle.first_starts import has_slow_start
 from manager.state.view import View, is_stopped
 from shoal.model.rollouts import AppRollout

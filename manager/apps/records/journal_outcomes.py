@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History, Specs
 from manager.apps.records.versions import running_rollout
-from manager.orchestration.orchestrator.spec_journal import last_outcome, working_spec
+from manager.orchestration.updates.journal_entries import last_outcome, working_spec
 from manager.state.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.ledger import VersionFacts

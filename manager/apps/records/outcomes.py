@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.rollback_choice import is_after_failure
-from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.orchestration.orchestrator.slots import has_same_tasks
-from manager.orchestration.orchestrator.spec_journal import marked
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.tasks.slots import has_same_tasks
+from manager.orchestration.updates.journal_entries import marked
 from manager.state.view import View
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED, Attempt

@@ -11,7 +11,7 @@ from manager.apps.records.adoption import most_similar
 from manager.apps.records.history import History, Specs
 from manager.apps.records.journal_outcomes import unproven_services
 from manager.apps.records.versions import next_version, running_rollout
-from manager.orchestration.orchestrator.spec_journal import spec_of
+from manager.orchestration.updates.journal_entries import spec_of
 from manager.state.view import View
 from shoal.model.apps.journal import Writer
 from shoal.model.apps.ledger import VersionFacts

@@ -5,12 +5,12 @@ Journals and canaries show a failure only for a while, so an app with a schedule
 
 from collections.abc import Collection, Iterable, Mapping
 
-from manager.orchestration.orchestrator.rolled_back_images import (
+from manager.orchestration.updates.journal_entries import entries_of
+from manager.orchestration.updates.rolled_back_images import (
     rolled_back_images,
     tag_of,
     written_images,
 )
-from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.state.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.updates import ScheduledUpdates

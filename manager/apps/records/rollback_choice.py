@@ -1,7 +1,7 @@
 """Chooses the version of a `shoal rollback`. Pure."""
 
 from manager.apps.records.history import History, Release
-from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.tasks.slots import has_same_tasks
 from shoal.model.apps.ledger import SUCCEEDED
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.errors import NotFound

@@ -23,7 +23,7 @@ from manager.apps.specs.service_specs import has_open_replicas, named
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from manager.apps.state.app_state import AppState
 from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from manager.apps.compose.app_spec import AppService
-from manager.orchestration.orchestrator.rolled_back_images import rolled_back_images, tag_of
+from manager.orchestration.updates.rolled_back_images import rolled_back_images, tag_of
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
 from shoal.model.apps.versions import AppVersion, VersionState, short_name

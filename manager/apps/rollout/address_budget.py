@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.allocator.addresses import pools_by_family
 from manager.orchestration.allocator.network_growth import ipv4_capacity
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View
 from shoal.model.defaults import update_rule
 from shoal.model.ids import NetworkID

@@ -14,9 +14,9 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.address_budget import free_addresses
 from manager.apps.specs.service_specs import can_overlap, default_update_config
 from manager.orchestration.allocator.network_growth import RESERVED
-from manager.orchestration.orchestrator.new_tasks import TaskMaker
-from manager.orchestration.orchestrator.slots import slot_key_of
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
+from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.tasks.slots import slot_key_of
 from manager.state.capabilities import managers_have
 from manager.state.member_groups import groups_of_app
 from manager.state.sidecars import shares_namespaces

@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.fallback import fallback_spec
-from manager.orchestration.orchestrator.readiness import readiness_of, update_state
+from manager.orchestration.tasks.readiness import readiness_of, update_state
+from manager.orchestration.updates.rollback_target import fallback_spec
 from manager.state.capabilities import managers_have
 from manager.state.view import View
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase

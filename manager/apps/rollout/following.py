@@ -37,7 +37,7 @@ from manager.apps.volumes.image_volumes import (
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
+from manager.orchestration.tasks.readiness import readiness_of, waiting_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row

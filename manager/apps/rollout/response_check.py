@@ -12,7 +12,7 @@ from manager.apps.specs.alarm import Alarm
 from manager.apps.status.app import service_status
 from manager.ingress.status import ingress_status
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.serving import is_down
 from manager.state.view import View
 from shoal.common.clock import Clock

@@ -28,24 +28,24 @@ from manager.apps.rollout.wording import failure_of, state_word, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
-from manager.orchestration.orchestrator import one_shots
-from manager.orchestration.orchestrator.app_rollbacks import is_restoring
-from manager.orchestration.orchestrator.fallback import (
-    earlier_working_spec,
-    fallback_spec,
-    has_working_spec,
-    has_working_tasks,
-)
-from manager.orchestration.orchestrator.readiness import (
+from manager.orchestration.services import one_shots
+from manager.orchestration.tasks.readiness import (
     Readiness,
     finished_run,
     update_state,
     waiting_of,
 )
-from manager.orchestration.orchestrator.slots import OutdatedTasks, has_same_tasks, unreachable
-from manager.orchestration.orchestrator.spec_journal import entries_of
-from manager.orchestration.orchestrator.unrestored import lacks_restored_data
-from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
+from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unreachable
+from manager.orchestration.tasks.unrestored import lacks_restored_data
+from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
+from manager.orchestration.updates.app_rollbacks import is_restoring
+from manager.orchestration.updates.journal_entries import entries_of
+from manager.orchestration.updates.rollback_target import (
+    earlier_working_spec,
+    fallback_spec,
+    has_working_spec,
+    has_working_tasks,
+)
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.replicas import is_asleep

@@ -10,9 +10,9 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.rollout.scaling import still_updating
-from manager.orchestration.orchestrator.new_tasks import TaskMaker
-from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
-from manager.orchestration.orchestrator.slots import OutdatedTasks, slot_key_of, unreachable
+from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
+from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of, unreachable
 from manager.state.keyed_changes import delete, put
 from manager.state.lifecycle.ended_services import starts_with_deploy
 from manager.state.view import View, is_stopped

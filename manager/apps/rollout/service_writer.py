@@ -25,17 +25,17 @@ from manager.operations.image_logins import kept_login
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.operations.waking import waking
-from manager.orchestration.orchestrator.fallback import fallback_spec
-from manager.orchestration.orchestrator.readiness import update_state
-from manager.orchestration.orchestrator.rolled_back_images import rejecting
-from manager.orchestration.orchestrator.spec_journal import (
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
+from manager.orchestration.tasks.readiness import update_state
+from manager.orchestration.updates.journal_entries import (
     entries_of,
     is_unpromoted,
     last_version,
     newest_version,
     undone,
 )
-from manager.orchestration.scheduler.anonymous_claims import pinning_paths
+from manager.orchestration.updates.rollback_target import fallback_spec
+from manager.orchestration.updates.rolled_back_images import rejecting
 from manager.state.replicas import is_asleep
 from manager.state.view import is_stopped
 from manager.store.commit import fold

@@ -13,7 +13,7 @@ from manager.apps.rollout.progress import Send
 from manager.apps.rollout.wording import failure_of
 from manager.apps.specs.service_watch import blaming
 from manager.apps.status.slow_starts import ways_on_and_back
-from manager.orchestration.orchestrator.readiness import readiness_of, trouble_of
+from manager.orchestration.tasks.readiness import readiness_of, trouble_of
 from manager.state.lifecycle.early_exits import awaited_imports
 from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.view import View

@@ -17,8 +17,8 @@ from manager.apps.rollout.member_turns import MemberTurns
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.specs.alarm import Alarm
-from manager.orchestration.orchestrator.fallback import earlier_working_spec
-from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.tasks.slots import compare_specs
+from manager.orchestration.updates.rollback_target import earlier_working_spec
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble

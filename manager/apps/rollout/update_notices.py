@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from manager.apps.specs.service_watch import Look
 from manager.apps.specs.waiting_notices import waiting_warnings
-from manager.orchestration.orchestrator.update_rules import rule_of
+from manager.orchestration.tasks.update_rules import rule_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.apps.warnings import warning_notices

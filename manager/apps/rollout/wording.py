@@ -2,7 +2,7 @@
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_watch import Look
-from manager.orchestration.orchestrator.readiness import Readiness, trouble_of
+from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps import Progress, ServiceFailure

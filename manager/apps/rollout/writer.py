@@ -17,7 +17,7 @@ from manager.apps.rollout.service_stops import is_exited_server, starting_again
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.spec_journal import journaled
+from manager.orchestration.updates.journal_entries import journaled
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
 from manager.state.lifecycle.ended_services import left_to_admin

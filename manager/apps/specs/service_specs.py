@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.operations.lookup import visible_networks, visible_payloads
 from manager.operations.service_networks import resolve_networks
 from manager.operations.spec_defaults import canonical_service
-from manager.orchestration.orchestrator.readiness import readiness_of
-from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.tasks.slots import compare_specs
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
 from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas

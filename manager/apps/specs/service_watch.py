@@ -12,7 +12,10 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from manager.apps.specs.alarm import Alarm
-from manager.orchestration.orchestrator.readiness import (
+from manager.orchestration.replication.nodes import copy_on, is_down
+from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_hosts import pinned_volumes
+from manager.orchestration.tasks.readiness import (
     CRASHES,
     IN_PROGRESS,
     NO_NODE,
@@ -22,16 +25,8 @@ from manager.orchestration.orchestrator.readiness import (
     trouble_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import (
-    awaits_reboot,
-    slot_key_of,
-    stopping,
-    unreachable,
-)
-from manager.orchestration.orchestrator.update_rules import is_completed_early
-from manager.orchestration.replication.nodes import copy_on, is_down
-from manager.orchestration.scheduler.replicated_volumes import replicated
-from manager.orchestration.scheduler.volume_hosts import pinned_volumes
+from manager.orchestration.tasks.slots import awaits_reboot, slot_key_of, stopping, unreachable
+from manager.orchestration.tasks.update_rules import is_completed_early
 from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
 from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.lifecycle.one_shots import SERVER_UPTIME, is_likely_job, is_on_probation

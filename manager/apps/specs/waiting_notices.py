@@ -1,6 +1,6 @@
 """Tells users which replicas an update has left waiting for a node. Pure."""
 
-from manager.orchestration.orchestrator.slots import OutdatedTasks
+from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.lifecycle.waiting_replicas import WaitingReplicas
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View

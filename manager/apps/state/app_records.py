@@ -14,7 +14,7 @@ from manager.apps.records.history_store import history_changes
 from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_of, storing_edits
 from manager.apps.state.failed_values import judged_history
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator import spec_journal
+from manager.orchestration.updates import journal_entries
 from manager.state import keyed_changes
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -36,7 +36,7 @@ def history_to_store(view: Tables, operations: Operations, app: str, now: dateti
     """Judge the specs first: a leader before 0.5 does not, and rolls back by the ledger."""
     draft = Draft(view)
     for key in map(journal_key, view.services_of_app(app)):
-        for group in spec_journal.decide(draft, key, now, operations.ids).groups:
+        for group in journal_entries.decide(draft, key, now, operations.ids).groups:
             draft.apply(group.changes)
     return judged_history(draft, operations.sealer, app)
 

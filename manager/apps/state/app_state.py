@@ -21,7 +21,7 @@ from manager.apps.state.settings import (
     ValueReader,
     or_running_secrets,
 )
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.view import View, is_stopped
 from manager.store.encryption import Sealer
 from shoal.model.apps.compose_files import WrittenProject

@@ -8,8 +8,9 @@ from manager.apps.status.data_activity import data_activity
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.ingress.traefik_service import active_settings
-from manager.orchestration.orchestrator.cron_jobs import planned_run, run_start
-from manager.orchestration.orchestrator.readiness import (
+from manager.orchestration.scheduler.port_nodes import stays_for_ports
+from manager.orchestration.services.cron_jobs import planned_run, run_start
+from manager.orchestration.tasks.readiness import (
     NO_NODE,
     PAUSED,
     Readiness,
@@ -17,9 +18,8 @@ from manager.orchestration.orchestrator.readiness import (
     trouble_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import unreachable
-from manager.orchestration.orchestrator.spec_journal import entries_of
-from manager.orchestration.scheduler.port_nodes import stays_for_ports
+from manager.orchestration.tasks.slots import unreachable
+from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.lifecycle.ended_services import why_not_started
 from manager.state.pauses import CRON_JOBS
 from manager.state.replicas import is_asleep

@@ -5,8 +5,11 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from manager.orchestration.judge.harms import first_slow_bucket, slow_requests
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.canary_analysis.failure_metrics import (
+    first_slow_bucket,
+    slow_requests,
+)
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View
 from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.route import VIEWER

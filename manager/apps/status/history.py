@@ -8,8 +8,8 @@ from manager.apps.records.history_store import existing_history
 from manager.apps.records.version_backups import kept_backups
 from manager.apps.records.version_notes import note_of
 from manager.apps.records.versions import running_rollout
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.tasks.readiness import PAUSED, update_state
+from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.view import View
 from shoal.model.api.apps import HistoryBackup, HistoryEntry
 from shoal.model.apps.versions import VersionState, short_name

@@ -18,7 +18,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.specs.spec_entries import container_of, entry_for, environment_of
 from manager.apps.state.failed_values import judged_history
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.app_settings import Setting, SettingsList

@@ -3,8 +3,8 @@
 import shlex
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from statistics import fmean
 
 from manager.automation.autoscaling.policy import Sample
-from manager.orchestration.orchestrator.slots import by_slot
+from manager.orchestration.tasks.slots import by_slot
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from shoal.model.apps.versions import app_of

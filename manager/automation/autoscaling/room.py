@@ -1,7 +1,7 @@
 """Finds out whether the nodes have room for more replicas of a service. Pure."""
 
-from manager.orchestration.orchestrator.global_nodes import eligible_nodes
-from manager.orchestration.orchestrator.slots import by_slot
+from manager.orchestration.tasks.global_nodes import eligible_nodes
+from manager.orchestration.tasks.slots import by_slot
 from manager.state.view import View
 from shoal.model.autoscaling.settings import MAX_REPLICAS
 from shoal.model.objects import Service, Task

@@ -6,7 +6,7 @@ That command stores no progress, and fails if a deploy changes one of its servic
 from datetime import datetime, timedelta
 
 from manager.apps.intents.selection import dependencies
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View, is_stopped
 from shoal.model.git.sources import GitBranch
 from shoal.model.objects import Service

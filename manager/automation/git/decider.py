@@ -24,7 +24,7 @@ from manager.automation.git.branches import (
 from manager.automation.git.review_places import ReviewPlaces, expiring
 from manager.automation.git.urls import url_hint
 from manager.automation.review_apps.claims import ending
-from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
+from manager.orchestration.services.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.state.keyed_changes import insert
 from manager.state.pauses import why_paused
 from manager.state.view import View

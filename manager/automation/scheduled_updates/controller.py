@@ -14,7 +14,7 @@ from manager.automation.scheduled_updates.decider import decide, ended, must_wai
 from manager.backup.volumes.rollout_backups import why_no_backup
 from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
-from manager.orchestration.orchestrator.readiness import readiness_of, waiting_of
+from manager.orchestration.tasks.readiness import readiness_of, waiting_of
 from manager.state.sidecars import linked_specs
 from shoal.common.clock import Clock
 from shoal.model.api.apps import UpdateRequest

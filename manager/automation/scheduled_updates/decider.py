@@ -10,7 +10,7 @@ from manager.apps.records.history import is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.rejected_images import rejected_images, unstarted_images
 from manager.apps.records.versions import followed_version
-from manager.orchestration.orchestrator.refresh_schedules import AT_ONCE, refresh_due, retry_due
+from manager.orchestration.services.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.state.keyed_changes import put
 from manager.state.pauses import SCHEDULED_UPDATES
 from manager.state.view import View

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
-from manager.orchestration.orchestrator.new_tasks import iteration_of
+from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.state.view import View
 from shoal.model.assignment import AssignedTask
 from shoal.model.changes import Change, Create, Delete, Update

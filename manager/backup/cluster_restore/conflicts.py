@@ -5,7 +5,7 @@ from collections.abc import Container, Iterator
 from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
-from manager.orchestration.orchestrator.slots import by_slot, slot_key_of
+from manager.orchestration.tasks.slots import by_slot, slot_key_of
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
 from shoal.model.changes import Change, Delete, Update

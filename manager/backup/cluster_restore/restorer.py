@@ -32,7 +32,7 @@ from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
 from manager.nodes.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.nodes.membership.secret_files import ManagerFiles
-from manager.orchestration.orchestrator import waivers
+from manager.orchestration.tasks import constraint_waivers
 from manager.state import pauses
 from manager.state.keyed_changes import insert
 from manager.state.mesh.admission import initial_records
@@ -109,7 +109,7 @@ def steps(
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         lambda view: map(Delete, view.all_keyed(VolumeRequest)),
         lambda view: pauses.pause(view, now),
-        waivers.grant,
+        constraint_waivers.grant,
     )
 
 

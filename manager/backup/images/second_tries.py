@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 
-from manager.orchestration.orchestrator.slots import by_slot, is_finished, last_task
+from manager.orchestration.tasks.slots import by_slot, is_finished, last_task
 from manager.state.view import View
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.changes import Delete, Group

@@ -13,9 +13,9 @@ from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.restore_targets import placed
 from manager.backup.volumes.status import schedule_of
 from manager.backup.volumes.volume_users import services_using
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, is_stopped
 from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service

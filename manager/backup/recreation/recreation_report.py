@@ -11,13 +11,8 @@ from manager.backup.recreation.progress import progress_in
 from manager.backup.recreation.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import all_volumes, written_host_paths
-from manager.orchestration.orchestrator.readiness import (
-    CRASHES,
-    NO_NODE,
-    readiness_of,
-    trouble_of,
-)
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
+from manager.orchestration.tasks.readiness import CRASHES, NO_NODE, readiness_of, trouble_of
 from manager.state.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary

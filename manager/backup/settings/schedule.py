@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.backup.cluster.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
-from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
+from manager.orchestration.services.cron_jobs import why_no_schedule
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.encryption import Sealer

@@ -19,7 +19,7 @@ from manager.backup.volume_restore.rollback_volumes import plan_volumes, unwritt
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import volumes_of_app
 from manager.backup.volumes.volume_users import services_using
-from manager.orchestration.orchestrator.slots import unreachable
+from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.data_upgrades import DataSwitch

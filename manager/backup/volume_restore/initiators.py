@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import starting_again
-from manager.orchestration.orchestrator.readiness import finished_run, readiness_of
+from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.member_settings import config_setting

@@ -2,9 +2,9 @@
 
 from shlex import quote
 
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, primary_of
 from manager.volumes.replication.primary_only import why_not_restored
 from shoal.model.api.volume_transfer import RestoreTarget

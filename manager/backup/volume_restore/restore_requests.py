@@ -10,7 +10,7 @@ from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.ended_services import is_server

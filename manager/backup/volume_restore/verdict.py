@@ -28,13 +28,10 @@ from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.waking import waking
-from manager.orchestration.orchestrator.fallback import has_working_tasks
-from manager.orchestration.orchestrator.new_tasks import TaskMaker
-from manager.orchestration.orchestrator.readiness import (
-    readiness_of,
-    waiting_of,
-)
-from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.tasks.readiness import readiness_of, waiting_of
+from manager.orchestration.tasks.slots import slot_key_of
+from manager.orchestration.updates.rollback_target import has_working_tasks
 from manager.state.lifecycle.early_exits import DEPENDENCY_START
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.one_shots import is_restored_server

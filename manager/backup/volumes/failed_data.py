@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.one_shots import is_restored_server
 from manager.state.view import View, is_stopped
 from shoal.model.changes import Change, Update

@@ -10,11 +10,11 @@ from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.lookup import find_node
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.member_groups import groups_of_app
 from manager.state.sidecars import linked_services
 from manager.state.view import View

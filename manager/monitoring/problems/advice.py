@@ -10,9 +10,9 @@ from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks, constraints_of
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
-from manager.orchestration.orchestrator.unhealthy_members import is_member
+from manager.orchestration.restarts.unhealthy_members import is_member
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks, constraints_of
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request

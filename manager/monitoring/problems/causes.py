@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
-from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.orchestration.tasks.readiness import trouble_of
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry
 from shoal.model.formats.image_reference import parse_reference

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
-from manager.orchestration.orchestrator.cron_jobs import due_times, run_start
+from manager.orchestration.services.cron_jobs import due_times, run_start
 from manager.state.view import View
 from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity
 from shoal.model.defaults import is_periodic, job_schedule

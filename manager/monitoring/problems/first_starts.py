@@ -8,7 +8,7 @@ from manager.apps.status.slow_starts import ways_on_and_back
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences
-from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.orchestration.tasks.readiness import trouble_of
 from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity

@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator
 from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.view import View
 from shoal.model.api.problems import PARTLY_UPDATED, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import short_name

@@ -9,14 +9,14 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.orchestration.orchestrator.readiness import (
+from manager.orchestration.tasks.readiness import (
     IN_PROGRESS,
     PAUSED,
     Readiness,
     readiness_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import by_slot
+from manager.orchestration.tasks.slots import by_slot
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import gets_requests, is_unhealthy, is_wanted_and_running
 from manager.state.view import View, creation_order

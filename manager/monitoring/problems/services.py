@@ -15,8 +15,8 @@ from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
 from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
-from manager.orchestration.orchestrator.unhealthy_members import is_member, why_kept
+from manager.orchestration.restarts.unhealthy_members import is_member, why_kept
+from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, update_state
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
 from manager.state.serving import is_unhealthy
 from manager.state.view import View

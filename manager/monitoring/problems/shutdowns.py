@@ -10,7 +10,7 @@ from manager.monitoring.problems.hosts import lost_host
 from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.shutdowns import off_since
+from manager.orchestration.nodes.shutdowns import off_since
 from manager.state.view import View, is_shutting_down
 from shoal.model.api.problems import SHUTDOWN, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID

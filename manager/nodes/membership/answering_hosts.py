@@ -10,7 +10,7 @@ import structlog
 
 from manager.nodes.membership.port_probe import Probe, probe_all
 from manager.nodes.membership.restart_grace import is_watched, without_answer
-from manager.orchestration.orchestrator.node_health import cluster_grace_period
+from manager.orchestration.nodes.node_health import cluster_grace_period
 from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.memory import Memory

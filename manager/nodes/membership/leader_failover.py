@@ -18,7 +18,7 @@ import msgspec
 import structlog
 
 from manager.nodes.membership.port_probe import Probe, probe_all
-from manager.orchestration.orchestrator.node_health import in_grace_period, last_heard
+from manager.orchestration.nodes.node_health import in_grace_period, last_heard
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -3,7 +3,7 @@
 When a host's daemons are killed or upgraded, the agent's session ends for 0.5 to 10 s while its
 containers keep running. So before a node's grace period ends, its agent's port is probed. If
 the connection is accepted or refused, the host is up, and
-`manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
+`manager.orchestration.nodes.node_health` waits longer, up to a limit. A host without
 power or network gets no extra time. Both results are stored in the node, and `node_health`
 waits for one, so a busy leader or a slow store does not mark a live host down.
 `answering_hosts` takes over where the wait is long.
@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.nodes.membership.port_probe import Probe, probe_all
-from manager.orchestration.orchestrator.node_health import (
+from manager.orchestration.nodes.node_health import (
     awaits_probe,
     cluster_grace_period,
     in_grace_period,

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.node_health import awaits_probe, latest_due
+from manager.orchestration.nodes.node_health import awaits_probe, latest_due
 from manager.state.keyed_changes import insert
 from manager.state.lifecycle.restarting_nodes import (
     is_overdue,

@@ -38,35 +38,14 @@ from manager.orchestration.control_loop.failing_keys import (
 )
 from manager.orchestration.control_loop.loop import MAX_GROUPS, Row
 from manager.orchestration.control_loop.wake_rules import single_key
-from manager.orchestration.orchestrator import (
-    app_rollbacks,
-    canary_ends,
-    constraint_enforcer,
-    cron_jobs,
-    first_start_records,
-    global_mode,
-    image_first,
-    in_place,
-    job_modes,
-    node_health,
-    one_off_tasks,
-    owned_records,
-    replicated_mode,
-    restart,
-    rolled_back_images,
-    rolling_update,
-    scale_records,
-    service_removal,
-    shutdowns,
-    spec_journal,
-    stalled_starts,
-    standby,
-    stopped_services,
-    task_reaper,
-    unhealthy_members,
-    uptimes,
-)
+from manager.orchestration.nodes import constraint_enforcer, node_health, shutdowns
 from manager.orchestration.replication import creation, restored, roles, upkeep, user_requests
+from manager.orchestration.restarts import (
+    stalled_starts,
+    task_reaper,
+    task_restarts,
+    unhealthy_members,
+)
 from manager.orchestration.scheduler import (
     anonymous_volumes,
     app_placements,
@@ -78,6 +57,28 @@ from manager.orchestration.scheduler import (
     shutdown_moves,
     volume_claims,
     volume_holds,
+)
+from manager.orchestration.services import (
+    cron_jobs,
+    first_start_records,
+    global_mode,
+    job_modes,
+    one_off_tasks,
+    owned_records,
+    replicated_mode,
+    scale_records,
+    service_removal,
+    stopped_services,
+    uptimes,
+)
+from manager.orchestration.tasks import image_first, standby
+from manager.orchestration.updates import (
+    app_rollbacks,
+    canary_ends,
+    in_place,
+    journal_entries,
+    rolled_back_images,
+    rolling_update,
 )
 
 TABLE: tuple[Row, ...] = (
@@ -205,7 +206,10 @@ TABLE: tuple[Row, ...] = (
         UPDATE_MESSAGE,
     ),
     Row(
-        "spec journals", journal_rules.journal, journal_rules.all_journals, spec_journal.decide
+        "spec journals",
+        journal_rules.journal,
+        journal_rules.all_journals,
+        journal_entries.decide,
     ),
     Row(
         "rolled back images",
@@ -230,7 +234,7 @@ TABLE: tuple[Row, ...] = (
         "start",
         service_rules.held_tasks,
         service_rules.all_services,
-        restart.decide,
+        task_restarts.decide,
         UPDATE_MESSAGE,
     ),
     Row("unhealthy members", member_rules.health, member_rules.apps, unhealthy_members.decide),

@@ -9,7 +9,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.replication import nodes, rules
 from manager.orchestration.replication.changes import (
     change,
@@ -22,6 +21,7 @@ from manager.orchestration.replication.groups import VolumeGroup, all_groups
 from manager.orchestration.replication.primary_requests import grant
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_nodes import replication_of
+from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.state.view import View, incarnation_of, is_confirmed, is_shutting_down
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Decision, Failure, Group, Update

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.single_changes import SingleChanges
 from manager.operations.services import ServiceUpdate
-from manager.orchestration.orchestrator import cron_jobs
+from manager.orchestration.services import cron_jobs
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import JOB_SCHEDULE, UPDATE_SCHEDULE

@@ -5,7 +5,7 @@ import asyncio
 from manager.apps.records.history_store import read_history
 from manager.apps.status.app import app_status
 from manager.operations.store_quota import growth_of
-from manager.orchestration.orchestrator.spec_journal import KEPT_ENTRIES, entries_of
+from manager.orchestration.updates.journal_entries import KEPT_ENTRIES, entries_of
 from manager.store.draft import Draft
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.changes import Create, Delete, Group

@@ -12,7 +12,7 @@ from manager.apps.status.history import history
 from manager.operations.networks import canonical_network
 from manager.operations.service_networks import resolve_networks
 from manager.operations.spec_defaults import canonical_service
-from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.tasks.slots import compare_specs
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.shoal_labels import ALIASES, REPLACE
 from shoal.model.spec.network import NetworkSpec

@@ -4,7 +4,7 @@ import asyncio
 from datetime import timedelta
 from operator import methodcaller
 
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import is_stopped
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import LIVE, BranchState

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from manager.orchestration.orchestrator.readiness import PAUSED, update_state
+from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.replicas import is_asleep
 from manager.state.view import is_stopped
 from shoal.model.api.git_sources import BranchState

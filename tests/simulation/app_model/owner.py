@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from manager.orchestration.orchestrator.rolled_back_images import rolled_back_images
+from manager.orchestration.updates.rolled_back_images import rolled_back_images
 from manager.state.view import is_stopped
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.defaults import image_of

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from manager.orchestration.judge.rulings import Outcome
+from manager.orchestration.canary_analysis.verdicts import Outcome
 from tests.simulation.judge.visits import Case, Site, Version
 
 FLAKY = Version(fails=0.02, fails_probes=True)

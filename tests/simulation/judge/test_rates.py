@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.orchestration.judge.rulings import Outcome
+from manager.orchestration.canary_analysis.verdicts import Outcome
 from shoal.model.canary.records import CanaryMode
 from shoal.model.canary.settings import CanarySettings, Judged
 from tests.simulation.judge.cases import HALF_FAIL, HARMFUL, HARMLESS, tally

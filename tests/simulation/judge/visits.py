@@ -8,8 +8,14 @@ from itertools import accumulate
 
 from msgspec.structs import replace
 
-from manager.orchestration.judge.readings import ProbeRound, Reading
-from manager.orchestration.judge.rulings import Notes, Outcome, Ruling, first_share, judge
+from manager.orchestration.canary_analysis.readings import ProbeRound, Reading
+from manager.orchestration.canary_analysis.verdicts import (
+    Notes,
+    Outcome,
+    Ruling,
+    first_share,
+    judge,
+)
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import CanarySettings
 from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of

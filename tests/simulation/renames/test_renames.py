@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from manager.orchestration.orchestrator import task_reaper
+from manager.orchestration.restarts import task_reaper
 from shoal.model.volumes.locations import VolumeClaim
 from tests.simulation.faults import unplug
 from tests.simulation.releases.scripts import THREE_MANAGERS, replace_leader

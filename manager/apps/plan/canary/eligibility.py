@@ -3,8 +3,8 @@
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_specs import can_overlap
 from manager.ingress.traefik_service import active_settings
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
-from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.orchestration.tasks.slots import compare_specs
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import shares_namespaces

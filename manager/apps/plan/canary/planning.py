@@ -23,7 +23,7 @@ from manager.apps.render.target import Target
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.ingress.traefik_service import ingress_nodes
 from manager.operations.operations import Operations
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from manager.store.tables import Tables

@@ -8,8 +8,8 @@ from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.path_rules import node_names
 from manager.apps.specs.member_readiness import UNCHECKED_WAIT, lacks_check
 from manager.apps.volumes.bind_volumes import bind_volumes
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_groups import move_command
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.member_label import CLUSTER_KEY, NO_GROUP

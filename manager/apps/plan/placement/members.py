@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.orchestration.orchestrator.slots import compare_specs
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
     is_abandoned,
     meets_constraints,
 )
+from manager.orchestration.tasks.slots import compare_specs
 from manager.state.member_groups import groups_of_specs
 from manager.state.view import View, creation_order
 from manager.state.writer_handover import has_started

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable
 
 from manager.apps.plan.placement.groups import Candidate, Reason
 from manager.apps.plan.placement.room import Room
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.port_nodes import is_single_with_ports
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
 from shoal.model.apps.member_groups import stem
 from shoal.model.apps.placement import AppPlacement, PathUse

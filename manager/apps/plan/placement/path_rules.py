@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
 from manager.apps.specs.mount_summary import Subject
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
 from shoal.model.apps.placement import PathRule, PathUse
 from shoal.model.defaults import is_global

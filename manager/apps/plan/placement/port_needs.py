@@ -12,11 +12,11 @@ from manager.apps.plan.placement.path_needs import Nodes, PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import node_names
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.render.target import Target
-from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.port_nodes import is_single_with_ports
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
+from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, adopted_volumes
 from shoal.model.api.host_paths import PathSurvey
 from shoal.model.apps.port_addresses import AddressState, AddressSurvey, node_addresses

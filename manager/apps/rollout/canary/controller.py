@@ -28,11 +28,17 @@ from manager.apps.specs.service_watch import (
 )
 from manager.apps.status.canaries import uncounted_nodes, watched_of
 from manager.operations.operations import Operations
+from manager.orchestration.canary_analysis.readings import ProbeRound, Reading
+from manager.orchestration.canary_analysis.verdicts import (
+    Notes,
+    Outcome,
+    first_share,
+    judge,
+    longest,
+)
 from manager.orchestration.controller_runner import Jobs
-from manager.orchestration.judge.readings import ProbeRound, Reading
-from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
-from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.updates.canary_ends import in_phase
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import View
 from shoal.common.clock import Clock, monotonic

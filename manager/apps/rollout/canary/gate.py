@@ -15,7 +15,7 @@ from manager.operations.credentials import seal_registry_auth
 from manager.operations.image_logins import kept_login
 from manager.operations.operations import Operations
 from manager.operations.services import new_service
-from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.orchestration.updates.canary_ends import in_phase
 from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock

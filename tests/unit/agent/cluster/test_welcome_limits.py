@@ -6,7 +6,7 @@ from itertools import islice
 import pytest
 
 from agent.cluster.cluster_agent import welcome_limits
-from manager.orchestration.orchestrator.node_health import grace_period
+from manager.orchestration.nodes.node_health import grace_period
 
 
 @pytest.mark.parametrize(

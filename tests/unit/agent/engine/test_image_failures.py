@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from agent.engine.image_failures import ImageFailures
 from agent.images.suspects import COUNTED_IMAGES, TRUSTED_SECONDS, Suspect, Suspects
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
-from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.orchestration.tasks.readiness import trouble_of
 from manager.state.start_failures import start_error
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why

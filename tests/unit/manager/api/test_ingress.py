@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_spec
-from manager.orchestration.orchestrator import global_mode
+from manager.orchestration.services import global_mode
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.backup.settings.schedule import set_schedule
 from manager.operations.services import ServiceUpdate, changed_service
-from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
-from manager.orchestration.orchestrator.refresh_schedules import why_no_refresh
+from manager.orchestration.services.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.services.refresh_schedules import why_no_refresh
 from manager.store.encryption import Sealer
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import UPDATE_SCHEDULE

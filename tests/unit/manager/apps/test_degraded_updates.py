@@ -6,8 +6,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.readiness import update_state
-from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.tasks.readiness import update_state
+from manager.orchestration.updates.journal_entries import entries_of
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.journal import Outcome
 from shoal.model.changes import Update

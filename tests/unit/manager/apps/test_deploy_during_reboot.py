@@ -2,13 +2,13 @@
 
 import asyncio
 
-from manager.orchestration.orchestrator.readiness import update_state
+from manager.orchestration.tasks.readiness import update_state
 from shoal.model.changes import Create, Delete
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.states import UpdateState
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import app, hosts, node_named, service, volume
-from tests.unit.manager.orchestration.orchestrator.test_shutdowns import shutdown_of
+from tests.unit.manager.orchestration.nodes.test_shutdowns import shutdown_of
 
 
 def release(number: int) -> dict[str, object]:

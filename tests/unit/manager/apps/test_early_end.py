@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.audit.descriptions import describe
-from manager.orchestration.orchestrator.readiness import update_state
+from manager.orchestration.tasks.readiness import update_state
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Group, Update
 from shoal.model.objects import UpdateStatus

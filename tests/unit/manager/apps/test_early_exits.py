@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from manager.apps.rollout import slow_starts
-from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.updates.journal_entries import entries_of
 from shoal.model.apps.journal import Outcome
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState

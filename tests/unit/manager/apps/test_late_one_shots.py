@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.app import app_status
 from manager.operations.services import ServiceUpdate
-from manager.orchestration.orchestrator import uptimes
-from manager.orchestration.orchestrator.one_shots import conversion
-from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.services import uptimes
+from manager.orchestration.services.one_shots import conversion
+from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.lifecycle.one_shots import is_on_probation
 from manager.store import activity_log, keys
 from manager.store.draft import Draft

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.planner import Planner
 from manager.monitoring.problems.volumes import volume_actions
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
+from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.member_groups import groups_of_app
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Create, Update
@@ -33,7 +33,7 @@ from tests.unit.manager.apps.placed_apps import (
 )
 from tests.unit.manager.apps.test_stop_and_start import restart, stop
 from tests.unit.manager.apps.test_stored_rollouts import changing_leaders, leave
-from tests.unit.manager.orchestration.orchestrator.test_shutdowns import shutdown_of
+from tests.unit.manager.orchestration.nodes.test_shutdowns import shutdown_of
 
 KV = ("kv1", "kv2", "kv3")
 CHECKED = {"healthcheck": {"test": ["CMD", "true"]}}

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.operations.services import ServiceUpdate
-from manager.orchestration.orchestrator.readiness import update_state
+from manager.orchestration.tasks.readiness import update_state
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of

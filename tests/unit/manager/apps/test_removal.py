@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.orchestration.orchestrator.task_reaper import KEPT_STACKS
+from manager.orchestration.restarts.task_reaper import KEPT_STACKS
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion

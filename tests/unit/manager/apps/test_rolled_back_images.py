@@ -11,7 +11,7 @@ from manager.apps.specs.spec_entries import with_container
 from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses
 from manager.operations.services import ServiceUpdate
-from manager.orchestration.orchestrator.rolled_back_images import KEPT_PER_TAG, rejecting
+from manager.orchestration.updates.rolled_back_images import KEPT_PER_TAG, rejecting
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.changes import Delete

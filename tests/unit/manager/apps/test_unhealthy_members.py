@@ -10,7 +10,7 @@ from manager.dispatcher.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
-from manager.orchestration.orchestrator import unhealthy_members
+from manager.orchestration.restarts import unhealthy_members
 from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import session_key

@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.status.app import service_status
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of
 from shoal.model.objects import JobStatus
 from shoal.model.states import TaskState
 from tests.builders import at, make_node, make_service, make_task, tables
 from tests.unit.manager.monitoring.problems.test_diagnosis import problems
-from tests.unit.manager.orchestration.orchestrator.test_cron_jobs import (
+from tests.unit.manager.orchestration.services.test_cron_jobs import (
     message,
     service,
     spec,

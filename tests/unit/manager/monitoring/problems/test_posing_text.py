@@ -5,8 +5,8 @@ import pytest
 from manager.apps.specs.service_watch import lacks_room
 from manager.monitoring.problems.causes import cause_of
 from manager.monitoring.problems.facts import TaskOutput
-from manager.orchestration.orchestrator.readiness import trouble_of
-from manager.orchestration.orchestrator.slots import awaits_reboot
+from manager.orchestration.tasks.readiness import trouble_of
+from manager.orchestration.tasks.slots import awaits_reboot
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from shoal.model.api.problems import ProblemKind
 from shoal.model.objects import Task

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.shutdowns import moves_are_done
+from manager.orchestration.nodes.shutdowns import moves_are_done
 from shoal.model.replication.records import DiscardedCopy
 from shoal.model.replication.reports import Ask, CopyState, NodeReplication
 from shoal.model.replication.requests import Action
@@ -11,7 +11,7 @@ from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES
 from shoal.model.spec.task import Placement
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import OutdatedCopy
-from tests.unit.manager.orchestration.orchestrator.test_shutdowns import request_reboot
+from tests.unit.manager.orchestration.nodes.test_shutdowns import request_reboot
 from tests.unit.manager.orchestration.replication.cluster import GIB, Agent, Cluster
 
 

@@ -1,0 +1,1 @@
+"""Replaces tasks that have ended, stalled or are lost, and deletes old ones. Pure."""

@@ -1,0 +1,214 @@
+"""Cron jobs: start the runs of a job service that has the label `shoal.job.schedule`.
+
+Pure. Runs when a service or its tasks change, after `job_modes`, which creates each run's
+tasks. Runs never overlap: the next starts at the first scheduled time after the last one ended.
+Runs missed without a leader cause one catch-up run. The next run time is shown in the service's
+update status, marked completed so that clients do not wait.
+
+Until a cluster from a backup has taken over, no run starts, and none is caught up afterwards.
+"""
+
+import re
+from collections.abc import Collection, Iterator
+from datetime import datetime, tzinfo
+
+from msgspec.structs import replace
+
+from manager.orchestration.tasks.clock_skew import is_before_correction
+from manager.orchestration.tasks.new_tasks import iteration_of
+from manager.state.pauses import CRON_JOBS
+from manager.state.view import View, is_stopped
+from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.defaults import is_job, is_periodic, job_schedule
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import JobStatus, Service, UpdateStatus
+from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE, UPDATE_SCHEDULE
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateState
+from shoal.model.stored_causes import Why, parse_cause
+from shoal.model.validate.spec_errors import invalid
+
+_LONGEST_SCHEDULE = 4096
+"""Several times the length of a schedule that lists every value of every field."""
+_LONGEST_ZONE = 64
+_QUOTED = 100
+_WANTED = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
+_ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
+_NICKNAMES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+def next_run(schedule: str, after: datetime) -> datetime | None:
+    """Return when a schedule is due next; None if never again.
+
+    Accepts `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
+    unless the schedule names a time zone. Daylight saving changes work as in Debian's cron.
+
+    Raises:
+        ValueError: the schedule cannot be parsed.
+    """
+    return next(due_times(schedule, after), None)
+
+
+def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
+    """Parse a schedule as `next_run` does, and return all times at which it is due."""
+    from cronsim import CronSim, CronSimError  # imported late: with zoneinfo it takes 300 kB
+
+    with_zone = _ZONE.fullmatch(schedule.strip())
+    zone, text = (
+        (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
+    )
+    # Before 0.6, a schedule had no limit. Only repetition makes a stored one very long.
+    fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
+    try:
+        times = CronSim(_NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
+    except CronSimError as error:
+        raise ValueError(str(error)) from error
+    return (due.astimezone(after.tzinfo) for due in times)
+
+
+def _zone(name: str) -> tzinfo:
+    from zoneinfo import ZoneInfo
+
+    # For an unknown name, zoneinfo imports each of its parts as a package, recursively.
+    if len(name) > _LONGEST_ZONE:
+        raise ValueError(f"there is no time zone with over {_LONGEST_ZONE} characters")
+    try:
+        return ZoneInfo(name)
+    except (OSError, KeyError, TypeError, ValueError) as error:
+        raise ValueError(f"there is no time zone {name!r}") from error
+
+
+def run_start(view: View, service: Service) -> datetime | None:
+    """Return when a job's run in progress started; None if there is none."""
+    if service.job_status is None or not _is_under_way(view, service):
+        return None
+    return service.job_status.last_execution
+
+
+def planned_run(view: View, service: Service) -> datetime | None:
+    """Return when a cron job starts next; None during a run, a stop or a pause."""
+    if not is_periodic(service.spec) or CRON_JOBS.holds(view):
+        return None
+    if _is_under_way(view, service) or is_stopped(view, service):
+        return None
+    after = _last_end_or_change(view, service, service.updated_at)
+    return next_run(job_schedule(service.spec), after)
+
+
+def check_schedule(spec: ServiceSpec, now: datetime) -> None:
+    """Refuse a schedule that is invalid, never due, or on a service that is not a job."""
+    schedule = spec.labels.get(JOB_SCHEDULE)
+    if schedule is None:
+        return
+    path = f"Labels.{JOB_SCHEDULE}"
+    if not is_job(spec):
+        raise invalid(
+            path,
+            "only jobs can have a cron schedule: use the mode replicated-job or global-job",
+        )
+    if schedule != AT_UPDATES and (why := why_never_due(schedule, now)):
+        raise invalid(path, why)
+
+
+def check_new_schedules(spec: ServiceSpec, stored: Collection[ServiceSpec]) -> None:
+    """Refuse a user's long schedule before it is parsed, unless a `stored` spec has it."""
+    for label in (JOB_SCHEDULE, UPDATE_SCHEDULE):
+        why = why_too_long(schedule := spec.labels.get(label, ""))
+        if why and all(earlier.labels.get(label) != schedule for earlier in stored):
+            raise invalid(f"Labels.{label}", why)
+
+
+def why_no_schedule(schedule: str, now: datetime) -> str:
+    """Return why a new schedule is refused; "" if it is valid."""
+    return why_too_long(schedule) or why_never_due(schedule, now)
+
+
+def why_too_long(schedule: str) -> str:
+    if len(schedule) <= _LONGEST_SCHEDULE:
+        return ""
+    return (
+        f"a cron schedule may have at most {_LONGEST_SCHEDULE} characters, not"
+        f" {len(schedule)}: {_WANTED}"
+    )
+
+
+def why_never_due(schedule: str, now: datetime) -> str:
+    """Return why a schedule of any length is invalid or never due; "" if it is valid."""
+    shown = repr(schedule if len(schedule) <= _QUOTED else f"{schedule[:_QUOTED]}...")
+    try:
+        due = next_run(schedule, now)
+    except ValueError as error:
+        return f"{shown} is not a valid cron schedule ({error}): {_WANTED}"
+    return f"{shown} is never due: {_WANTED}" if due is None else ""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Start one job's next run if it is due; otherwise return when it will be."""
+    service = view.service(ServiceID(key))
+    schedule = job_schedule(service.spec) if service is not None else ""
+    if service is None or not schedule:
+        return NOTHING
+    if _is_under_way(view, service) or is_stopped(view, service):
+        return NOTHING
+    if schedule == AT_UPDATES:
+        has_run = (service.job_status or JobStatus()).last_execution is not None
+        return NOTHING if has_run else _write_message(service, "runs at its next update", now)
+    if CRON_JOBS.holds(view):
+        return _write_message(service, Why.UNTIL_TAKE_OVER().text, now)
+    due = next_run(schedule, _last_end_or_change(view, service, now))
+    if due is None:
+        return _write_message(service, f"{schedule} is never due again", now)
+    if due > now:
+        written = _write_message(service, f"runs next at {due:%Y-%m-%d %H:%M:%S} UTC", now)
+        return Decision(groups=written.groups, wake_at=due)
+    before = service.job_status or JobStatus()
+    begun = JobStatus(iteration=before.iteration + 1, last_execution=now)
+    status = _status("runs as scheduled", now)
+    changed = replace(service, job_status=begun, update_status=status, updated_at=now)
+    return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
+
+
+def _is_under_way(view: View, service: Service) -> bool:
+    return any(
+        task.wanted and not task.ended and task.job_iteration == iteration_of(service)
+        for task in view.tasks_of_service(service.id)
+    )
+
+
+def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime:
+    """Return the time from which the next run is calculated.
+
+    That is the end of the last run, or the user's last change of the service if that is later.
+    A change by the user clears the update status; `decide` writes it again at once.
+    """
+    status = service.update_status
+    if status is None or parse_cause(status.message).kind is Why.UNTIL_TAKE_OVER:
+        return now
+    if is_before_correction(status.started_at, now):
+        return now
+    ends = [task.status.timestamp for task in view.tasks_of_service(service.id) if task.ended]
+    times = (status.started_at, *(ends or [service.created_at]))
+    return max(time for time in times if not is_before_correction(time, now))
+
+
+def _write_message(service: Service, message: str, now: datetime) -> Decision:
+    """Write the message into the service's update status, unless it is there already."""
+    status = service.update_status
+    if status is not None and status.message == message:
+        return NOTHING
+    changed = replace(service, update_status=_status(message, now), updated_at=now)
+    return Decision(groups=(Group((Update(changed),), reason=message),))
+
+
+def _status(message: str, now: datetime) -> UpdateStatus:
+    return UpdateStatus(
+        state=UpdateState.COMPLETED, started_at=now, completed_at=now, message=message
+    )

@@ -1,0 +1,134 @@
+"""Job services: tasks that run to completion, once per iteration. Pure.
+
+A replicated job fills slots 1 to `TotalCompletions`, at most `MaxConcurrent` at a time. A
+global job runs once on each node that fits, also on nodes that join later. Unfinished tasks of
+an earlier iteration are removed. Called when the service, its tasks or a node changes.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+
+from manager.orchestration.restarts.lost_tasks import next_report_deadline
+from manager.orchestration.restarts.task_restarts import heal
+from manager.orchestration.services.global_mode import stop_wanted
+from manager.orchestration.tasks.global_nodes import (
+    constraints_of,
+    excluded_by_platform,
+    takes_tasks_now,
+)
+from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
+from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
+from manager.state.start_failures import is_blamed_on_node
+from manager.state.view import View, is_stopped
+from shoal.model.changes import NOTHING, Change, Decision, Group
+from shoal.model.constraints import first_unmet
+from shoal.model.defaults import Mode, job_schedule, job_size, mode_of
+from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.objects import Task
+from shoal.model.states import NodeState, TaskState
+
+TasksBySlot = dict[SlotKey, list[Task]]
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Create, replace and stop the tasks of one job's current iteration."""
+    service = view.service(ServiceID(key))
+    if service is None or is_stopped(view, service):
+        return NOTHING
+    mode = mode_of(service.spec)
+    if mode not in (Mode.REPLICATED_JOB, Mode.GLOBAL_JOB):
+        return NOTHING
+    status = service.job_status
+    if job_schedule(service.spec) and status is not None and status.last_execution is None:
+        return NOTHING  # `cron_jobs` starts the first run
+    make = TaskMaker(view, service, now, ids)
+    iteration = iteration_of(service)
+    tasks = view.tasks_of_service(service.id)
+    groups = [
+        Group((make.remove(task, "an earlier iteration"),), reason="a new iteration began")
+        for task in tasks
+        if task.job_iteration != iteration and not _completed(task) and task.wanted
+    ]
+    tasks_by_slot = by_slot(task for task in tasks if task.job_iteration == iteration)
+    if mode is Mode.REPLICATED_JOB:
+        groups.extend(_replicated(make, tasks_by_slot))
+    else:
+        groups.extend(_global(make, tasks_by_slot))
+    wake_at = next_report_deadline(make, tasks_by_slot.values())
+    return Decision(groups=tuple(groups), wake_at=wake_at)
+
+
+def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
+    size = job_size(make.service.spec)
+    active = 0
+    free: list[SlotKey] = []
+    for number in range(1, size.completions + 1):
+        slot_key = (number, "")
+        tasks = tasks_by_slot.get(slot_key, [])
+        is_retried = any(task.wanted and is_blamed_on_node(make.view, task) for task in tasks)
+        if any(_completed(task) for task in tasks) or (is_finished(tasks) and not is_retried):
+            yield from _stop_rest(make, tasks)
+        elif any(task.wanted for task in tasks):
+            active += 1
+            yield from heal(make, slot_key, tasks)
+        else:
+            free.append(slot_key)
+    for slot_key in free[: max(size.concurrent - active, 0)]:
+        before = make.predecessor(tasks_by_slot.get(slot_key, ()))
+        yield Group(
+            (make.create(slot_key, before, reason="wanted by the job"),), reason="job slot"
+        )
+    for slot_key, tasks in tasks_by_slot.items():
+        if slot_key[0] > size.completions:
+            changes: tuple[Change, ...] = tuple(
+                make.remove(task, "its slot is not wanted any more")
+                for task in tasks
+                if task.desired_state < TaskState.REMOVE
+            )
+            if changes:
+                yield Group(changes, reason="the job was made smaller")
+
+
+def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
+    constraints = constraints_of(make.service.spec)
+    excluded = excluded_by_platform(make.view, make.service.spec)
+    for node in make.view.nodes():
+        slot_key: SlotKey = (0, str(node.id))
+        tasks = tasks_by_slot.get(slot_key, [])
+        if any(_completed(task) for task in tasks) or is_finished(tasks):
+            yield from _stop_rest(make, tasks)
+        elif node.state is NodeState.DOWN:
+            continue
+        elif node.id in excluded:  # a task of an earlier image may finish
+            waiting = [task for task in tasks if task.status.state < TaskState.ASSIGNED]
+            yield from stop_wanted(make, waiting, "image is not made for the node")
+        elif any(task.wanted for task in tasks):
+            yield from heal(make, slot_key, tasks)
+        elif (
+            takes_tasks_now(make.view, node)
+            and constraints is not None
+            and first_unmet(constraints, node) is None
+        ):
+            before = make.predecessor(tasks)
+            yield Group(
+                (make.create(slot_key, before, reason="wanted by the job"),), "job on a node"
+            )
+    for slot_key, tasks in tasks_by_slot.items():
+        removed = make.view.node(NodeID(slot_key[1])) is None
+        if removed and not any(_completed(task) for task in tasks):
+            yield from heal(make, slot_key, tasks)
+
+
+def _stop_rest(make: TaskMaker, tasks: Sequence[Task]) -> Iterable[Group]:
+    """Stop the remaining tasks of a finished slot, except the completed one."""
+    changes: tuple[Change, ...] = tuple(
+        make.stop(task, "its slot is done")
+        for task in tasks
+        if task.wanted and not _completed(task)
+    )
+    if changes:
+        yield Group(changes, reason="the slot is done")
+
+
+def _completed(task: Task) -> bool:
+    return task.status.state is TaskState.COMPLETE

@@ -1,0 +1,132 @@
+"""Replicated services: as many slots as replicas, each with a task. Pure.
+
+Called when the service or its tasks change and when nodes join or leave. Scaling up fills the
+lowest free slots. Scaling down removes slots that are not running, then slots on the nodes with
+the most tasks of this service. A sleeping service keeps its slots with their stopped tasks, as
+a stopped one does.
+"""
+
+import sys
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+
+from manager.orchestration.restarts.lost_tasks import next_report_deadline
+from manager.orchestration.restarts.task_restarts import heal
+from manager.orchestration.services import one_shots
+from manager.orchestration.services.stopped_services import stop_slots
+from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
+from manager.state.replicas import effective_replicas, is_asleep, may_sleep
+from manager.state.serving import gets_requests
+from manager.state.sidecars import shares_namespaces
+from manager.state.view import View, is_stopped
+from shoal.model.changes import NOTHING, Change, Decision, Group
+from shoal.model.defaults import Mode, mode_of, moves_start_first
+from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+ASLEEP = "its service is asleep"
+
+TasksBySlot = dict[SlotKey, list[Task]]
+
+
+def decide(
+    view: View, key: str, now: datetime, ids: IdSource, most_new: int = sys.maxsize
+) -> Decision:
+    """Bring one replicated service to its number of slots, and replace tasks that ended.
+
+    Fills at most `most_new` slots; their tasks wake the decider for the others.
+    """
+    service = view.service(ServiceID(key))
+    if service is None or mode_of(service.spec) is not Mode.REPLICATED:
+        return NOTHING
+    if is_stopped(view, service):
+        return NOTHING
+    if (converted := one_shots.conversion(view, service, now)) is not None:
+        return converted
+    make = TaskMaker(view, service, now, ids)
+    tasks_by_slot = by_slot(view.tasks_of_service(service.id))
+    if is_asleep(view, service):
+        return Decision(groups=tuple(stop_slots(make, ASLEEP)))
+    occupied = {
+        slot_key: tasks
+        for slot_key, tasks in tasks_by_slot.items()
+        if any(task.wanted for task in tasks) or is_finished(tasks)
+    }
+    replicas = effective_replicas(view, service)
+    if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots
+        removed = dict.fromkeys(list(occupied)[replicas:])
+    else:
+        removed = slots_to_remove(view, occupied, len(occupied) - replicas)
+    groups: list[Group] = []
+    for slot_key, tasks in occupied.items():
+        if slot_key not in removed:
+            groups.extend(heal(make, slot_key, tasks))
+    groups.extend(_fill(make, tasks_by_slot, occupied, min(replicas - len(occupied), most_new)))
+    free = [
+        slot_key
+        for slot_key in tasks_by_slot
+        if slot_key not in occupied and slot_key[0] > replicas
+    ]
+    groups.extend(_remove_slots(make, tasks_by_slot, (*removed, *free)))
+    wake_at = next_report_deadline(make, tasks_by_slot.values())
+    return Decision(groups=tuple(groups), wake_at=wake_at)
+
+
+def _fill(
+    make: TaskMaker, tasks_by_slot: TasksBySlot, occupied: TasksBySlot, count: int
+) -> Iterable[Group]:
+    """Create tasks in the lowest free slots."""
+    # A request that arrives just after the service fell asleep need not wait for the old task.
+    overlaps = may_sleep(make.view, make.service) and moves_start_first(make.service.spec)
+    number = 0
+    while count > 0:
+        number += 1
+        slot_key = (number, "")
+        if slot_key in occupied:
+            continue
+        count -= 1
+        before = make.predecessor(tasks_by_slot.get(slot_key, ()))
+        created = make.create(
+            slot_key, before, start_first=overlaps, reason="wanted by the service"
+        )
+        yield Group((created,), reason="fill a slot")
+
+
+def _remove_slots(
+    make: TaskMaker, tasks_by_slot: TasksBySlot, slot_keys: Iterable[SlotKey]
+) -> Iterable[Group]:
+    """Remove every task of these slots."""
+    for slot_key in slot_keys:
+        changes: tuple[Change, ...] = tuple(
+            make.remove(task, "its slot is not wanted any more")
+            for task in tasks_by_slot[slot_key]
+            if task.desired_state < TaskState.REMOVE
+        )
+        if changes:
+            yield Group(changes, reason="scale down")
+
+
+def slots_to_remove(view: View, occupied: TasksBySlot, count: int) -> dict[SlotKey, None]:
+    """Return the slots to remove: those not running first, then those on the fullest nodes."""
+    if count <= 0:
+        return {}
+    running_on_node: dict[NodeID, int] = {}
+    ranked: list[tuple[bool, int, int, SlotKey]] = []
+    for slot_key, tasks in occupied.items():
+        node = _running_node(view, tasks)
+        if node is not None:
+            running_on_node[node] = running_on_node.get(node, 0) + 1
+        nth = running_on_node[node] if node is not None else 0
+        ranked.append((node is not None, -nth, -slot_key[0], slot_key))
+    ranked.sort()
+    return {entry[3]: None for entry in ranked[:count]}
+
+
+def _running_node(view: View, tasks: Sequence[Task]) -> NodeID | None:
+    """Return the node of the slot's running task."""
+    for task in tasks:
+        if gets_requests(view, task):
+            return task.node_id
+    return None

@@ -1,0 +1,47 @@
+"""Selects the update or rollback settings that currently apply to a service. Pure."""
+
+from manager.orchestration.tasks.sidecar_pairs import would_share_ports
+from manager.orchestration.tasks.slots import SlotKey
+from manager.state.view import View, adopted_volumes
+from shoal.model.defaults import UpdateRule, host_ports, update_rule
+from shoal.model.objects import Service
+from shoal.model.sidecars import network_owner
+from shoal.model.states import UpdateOrder, UpdateState
+
+ROLLBACK_STATES = frozenset(
+    {
+        UpdateState.ROLLBACK_STARTED,
+        UpdateState.ROLLBACK_PAUSED,
+        UpdateState.ROLLBACK_COMPLETED,
+    }
+)
+
+
+def rolls_back(service: Service) -> bool:
+    """Whether the service's last update is a rollback."""
+    return service.update_status is not None and service.update_status.state in ROLLBACK_STATES
+
+
+def is_completed_early(service: Service) -> bool:
+    """Whether a deploy has completed the update after a canary, and it is still monitored."""
+    status = service.update_status
+    is_completed = status is not None and status.state is UpdateState.COMPLETED
+    return is_completed and service.update is not None
+
+
+def rule_of(service: Service) -> UpdateRule:
+    """Return the settings of the update or rollback that is in progress."""
+    return update_rule(service.spec, rollback=rolls_back(service))
+
+
+def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
+    """Whether the order is start-first and the new task can start while the old one runs.
+
+    Not if both tasks would need the same host-mode port (global services), share anonymous
+    volumes, or share ports in one owner's network namespace (sidecars).
+    """
+    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
+        return False
+    if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
+        return False
+    return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))

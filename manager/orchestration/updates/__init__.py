@@ -1,0 +1,1 @@
+"""Rolling updates and rollbacks, and the journal of which specs have worked. Pure."""
