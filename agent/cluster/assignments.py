@@ -1,6 +1,6 @@
 """Assignments on the agent's side: applies the differences that managers send. Pure.
 
-The counterpart of `manager.dispatcher.assignments`. Used by `agent.cluster.session`.
+The counterpart of `manager.dispatcher.assignments.builder`. Used by `agent.cluster.session`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

@@ -10,10 +10,10 @@ from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
 from manager.access.one_off_rights import check_not_disguised, origin_spec, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
+from manager.admission.admin_only_records import withholding_records
 from manager.admission.app_write_checks import AppLimits
 from manager.admission.host_resources import HostResources
 from manager.admission.missing_grants import GrantCheck, changed_specs
-from manager.admission.withheld_settings import withholding_records
 from manager.automation.review_apps.rights import check_writes, written_review_app
 from manager.ingress.route_conflicts import route_conflicts
 from manager.operations.credentials import keeps_login

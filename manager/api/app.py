@@ -8,26 +8,26 @@ from functools import partial
 
 from manager.api.access import AccessHandlers
 from manager.api.alerts import AlertHandlers
-from manager.api.app_settings import SettingsHandlers
-from manager.api.apps import AppHandlers
+from manager.api.apps.deploys import AppHandlers
+from manager.api.apps.probes import ProbeHandlers
+from manager.api.apps.settings import SettingsHandlers
 from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
-from manager.api.backups import BackupHandlers
-from manager.api.certificates import CertificateHandlers
-from manager.api.containers import ContainerHandlers
-from manager.api.events import EventHandlers
-from manager.api.floating_ip import FloatingIPHandlers
-from manager.api.ingress import IngressHandlers
+from manager.api.backups.cluster import BackupHandlers
+from manager.api.engine.containers import ContainerHandlers
+from manager.api.engine.events import EventHandlers
+from manager.api.engine.logs import LogHandlers
+from manager.api.engine.networks import NetworkHandlers
+from manager.api.engine.nodes import NodeHandlers
+from manager.api.engine.secrets_and_configs import PayloadHandlers
+from manager.api.engine.services import ServiceHandlers
+from manager.api.engine.swarm import SwarmHandlers
+from manager.api.engine.tasks import TaskHandlers
+from manager.api.ingress.certificates import CertificateHandlers
+from manager.api.ingress.floating_ip import FloatingIPHandlers
+from manager.api.ingress.status import IngressHandlers
 from manager.api.live.state import StateHandlers
-from manager.api.logs import LogHandlers
-from manager.api.networks import NetworkHandlers
-from manager.api.nodes import NodeHandlers
-from manager.api.probes import ProbeHandlers
 from manager.api.replicated_volumes import ReplicatedVolumeHandlers
-from manager.api.secrets_and_configs import PayloadHandlers
-from manager.api.services import ServiceHandlers
-from manager.api.swarm import SwarmHandlers
-from manager.api.tasks import TaskHandlers
 from manager.api.upgrade import UpgradeHandlers
 from manager.api.volume_transfers import VolumeTransferHandlers
 from manager.apps.commands.version_recorder import VersionRecorder
@@ -79,8 +79,8 @@ def cluster_api(backend: Backend) -> Router:
 
 async def load_dns(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of DNS records."""
-    await import_in_thread("manager.api.dns")
-    from manager.api.dns import DnsHandlers
+    await import_in_thread("manager.api.ingress.dns")
+    from manager.api.ingress.dns import DnsHandlers
 
     return (DnsHandlers(backend),)
 
@@ -88,19 +88,19 @@ async def load_dns(backend: Backend) -> tuple[object, ...]:
 async def load_editor(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that edit services and apps."""
     await import_in_thread(
-        "manager.api.editor.service_changes",
-        "manager.api.editor.compose_files",
-        "manager.api.editor.domains",
-        "manager.api.editor.new_apps",
-        "manager.api.editor.settings_changes",
-        "manager.api.editor.verdicts",
+        "manager.api.apps.editor.service_changes",
+        "manager.api.apps.editor.compose_files",
+        "manager.api.apps.editor.domains",
+        "manager.api.apps.editor.new_apps",
+        "manager.api.apps.editor.settings_changes",
+        "manager.api.apps.editor.verdicts",
     )
-    from manager.api.editor.compose_files import SourceHandlers
-    from manager.api.editor.domains import DomainHandlers
-    from manager.api.editor.new_apps import NewAppHandlers
-    from manager.api.editor.service_changes import ChangeHandlers
-    from manager.api.editor.settings_changes import SettingsChangeHandlers
-    from manager.api.editor.verdicts import VerdictHandlers
+    from manager.api.apps.editor.compose_files import SourceHandlers
+    from manager.api.apps.editor.domains import DomainHandlers
+    from manager.api.apps.editor.new_apps import NewAppHandlers
+    from manager.api.apps.editor.service_changes import ChangeHandlers
+    from manager.api.apps.editor.settings_changes import SettingsChangeHandlers
+    from manager.api.apps.editor.verdicts import VerdictHandlers
 
     return (
         ChangeHandlers(backend),
@@ -114,9 +114,9 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
 
 async def load_git(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of git sources."""
-    await import_in_thread("manager.api.git_sources", "manager.api.git_grants")
-    from manager.api.git_grants import GrantHandlers
-    from manager.api.git_sources import GitHandlers
+    await import_in_thread("manager.api.apps.git_sources", "manager.api.apps.git_grants")
+    from manager.api.apps.git_grants import GrantHandlers
+    from manager.api.apps.git_sources import GitHandlers
 
     return GitHandlers(backend), GrantHandlers(backend)
 
@@ -132,9 +132,9 @@ async def load_hosts(backend: Backend) -> tuple[object, ...]:
 
 async def load_lifecycle(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that stop, start and scale apps, and those of canaries."""
-    await import_in_thread("manager.api.app_lifecycle", "manager.api.canaries")
-    from manager.api.app_lifecycle import LifecycleHandlers
-    from manager.api.canaries import CanaryHandlers
+    await import_in_thread("manager.api.apps.lifecycle", "manager.api.apps.canaries")
+    from manager.api.apps.canaries import CanaryHandlers
+    from manager.api.apps.lifecycle import LifecycleHandlers
 
     return LifecycleHandlers(backend), CanaryHandlers(backend)
 
@@ -157,33 +157,37 @@ async def load_observability(backend: Backend) -> tuple[object, ...]:
 
 async def load_outdated(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that find outdated images."""
-    await import_in_thread("manager.api.outdated")
-    from manager.api.outdated import OutdatedHandlers
+    await import_in_thread("manager.api.apps.outdated")
+    from manager.api.apps.outdated import OutdatedHandlers
 
     return (OutdatedHandlers(backend),)
 
 
 async def load_recovery(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that restore an app without its project."""
-    await import_in_thread("manager.api.data_rollback", "manager.api.definition_restore")
-    from manager.api.data_rollback import DataRollbackHandlers
-    from manager.api.definition_restore import DefinitionRestoreHandlers
+    await import_in_thread(
+        "manager.api.apps.data_rollback", "manager.api.backups.definition_restore"
+    )
+    from manager.api.apps.data_rollback import DataRollbackHandlers
+    from manager.api.backups.definition_restore import DefinitionRestoreHandlers
 
     return DefinitionRestoreHandlers(backend), DataRollbackHandlers(backend)
 
 
 async def load_reviews(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of review apps."""
-    await import_in_thread("manager.api.reviews")
-    from manager.api.reviews import ReviewHandlers
+    await import_in_thread("manager.api.apps.review_apps")
+    from manager.api.apps.review_apps import ReviewHandlers
 
     return (ReviewHandlers(backend),)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of scheduled volume backups and of restores."""
-    await import_in_thread("manager.api.recreation", "manager.api.volume_backups")
-    from manager.api.recreation import RecreationHandlers
-    from manager.api.volume_backups import VolumeBackupHandlers
+    await import_in_thread(
+        "manager.api.backups.recreation", "manager.api.backups.volume_backups"
+    )
+    from manager.api.backups.recreation import RecreationHandlers
+    from manager.api.backups.volume_backups import VolumeBackupHandlers
 
     return VolumeBackupHandlers(backend), RecreationHandlers(backend)

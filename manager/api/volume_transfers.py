@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
-from manager.api.containers import ContainerHandlers
+from manager.api.engine.containers import ContainerHandlers
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.operations.lookup import find_node
 from manager.state.keyed_changes import insert

@@ -7,9 +7,9 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.settings import read_settings
-from manager.apps.records.source_history import SourceHistory
+from manager.apps.history.history_store import read_history
+from manager.apps.history.settings import read_settings
+from manager.apps.history.source_history import SourceHistory
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer

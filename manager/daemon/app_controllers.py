@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from manager.apps.records.versions import running_rollout
+from manager.apps.history.versions import running_rollout
 from manager.apps.rollout.controller import Rollouts
 from manager.daemon.wiring import ManagerParts
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
@@ -110,7 +110,7 @@ def has_settings(view: View) -> bool:
 
 def withholding(m: ManagerParts, c: Context) -> Reconcile:
     """Record what managers before 0.5 withheld: a removal from a full store could not."""
-    from manager.apps.files.withholding import Withholding
+    from manager.apps.files.admin_only_rules import Withholding
 
     async def reconcile() -> float | None:
         view = m.operations.memory

@@ -40,7 +40,7 @@ from manager.nodes.mesh import reachability
 from manager.nodes.mesh.expiry import MemberExpiry, affects_expiry
 from manager.nodes.plugins.distribution import PluginDistribution
 from manager.nodes.plugins.plan import affects_plugins
-from manager.operations import floating_ip
+from manager.operations.ingress import floating_ip
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
 from manager.state.view import View, has_mesh
 from manager.store import maintenance, raft_log
@@ -230,7 +230,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.LEADER,
         app_controllers.withholding,
         needed_if=app_controllers.has_settings,
-        imports=("manager.apps.files.withholding",),
+        imports=("manager.apps.files.admin_only_rules",),
         can_wait=True,
     ),
     Controller(

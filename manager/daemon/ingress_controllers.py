@@ -1,7 +1,7 @@
 """Builds the controllers of certificates, DNS records and the floating IP."""
 
 from manager.daemon.wiring import ManagerParts
-from manager.operations.floating_ip import FloatingService
+from manager.operations.ingress.floating_ip import FloatingService
 from manager.orchestration.controller_runner import Context, Reconcile
 
 

@@ -17,7 +17,7 @@ from manager.store.keys import RESTARTING_KEY
 from manager.store.kv import KV
 from manager.store.lease import SHORT_TTL
 from manager.store.memory import Memory
-from manager.store.sole_writer import SoleWriter
+from manager.store.single_manager import SoleWriter
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Group

@@ -25,10 +25,10 @@ from manager.ca.authorities import Authorities
 from manager.daemon.leader import Leadership
 from manager.daemon.overload import Steadiness
 from manager.dispatcher.assignment_sender import AssignmentSender
-from manager.dispatcher.assignments import DecryptedSecrets
+from manager.dispatcher.assignments.builder import DecryptedSecrets
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter
@@ -76,7 +76,7 @@ from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.sole_writer import SoleWriter
+from manager.store.single_manager import SoleWriter
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.clock import Clock, monotonic
 from shoal.common.host.config import HostConfig

@@ -7,7 +7,7 @@ from functools import cache
 import structlog
 from msgspec.structs import replace
 
-from manager.dispatcher.assignments import (
+from manager.dispatcher.assignments.builder import (
     DecryptedSecrets,
     SharedAssignments,
     assignments_for,
@@ -17,17 +17,17 @@ from manager.dispatcher.assignments import (
     shared_assignments,
     split_difference,
 )
+from manager.dispatcher.assignments.kept_backends import KeptBackends
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.peers import peer_of, peers_in, with_peer, with_peer_changes
+from manager.dispatcher.assignments.task_rules import TaskRules
+from manager.dispatcher.assignments.topology_cache import TopologyAssignments
+from manager.dispatcher.assignments.volumes import VolumeAssignments
 from manager.dispatcher.collected_wakes import CollectedWakes
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.kept_backends import KeptBackends
-from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import encode_difference, encoded_port, welcome
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
-from manager.dispatcher.task_rules import TaskRules
-from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.floating_ip.service import affects_floating_plans, with_floating_plan
 from manager.state.serving import is_down

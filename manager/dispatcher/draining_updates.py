@@ -10,14 +10,14 @@ import time
 
 import structlog
 
-from manager.dispatcher.connection_draining import (
+from manager.dispatcher.assignments.connection_draining import (
     NOTHING_APPLIED,
     ConnectionDraining,
     OwnSession,
     SessionHolder,
 )
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.sessions import Sessions
 from manager.store.codec import encode
 from manager.store.keys import applied_key, session_key

@@ -18,8 +18,8 @@ import msgspec
 import structlog
 
 from manager.dispatcher.admission import Admission
-from manager.dispatcher.assignments import TaskAssignments
-from manager.dispatcher.connection_draining import AppliedProgress
+from manager.dispatcher.assignments.builder import TaskAssignments
+from manager.dispatcher.assignments.connection_draining import AppliedProgress
 from manager.dispatcher.deferred_changes import DeferredChanges
 from manager.dispatcher.earlier_state import StampCheck, refusal_removal
 from manager.dispatcher.manager_lease import ManagerLease

@@ -18,7 +18,7 @@ import structlog
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
+from manager.dispatcher.assignments.seeded_volumes import is_done_with, volumes_to_ask
 from manager.state.capabilities import has_capability, nodes_without_image_sharing
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View

@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.versions import running_rollout
-from manager.apps.status.history import services_behind
+from manager.apps.api_views.history import services_behind
+from manager.apps.history.history_store import read_history
+from manager.apps.history.versions import running_rollout
 from manager.monitoring.problems.facts import PartialApp
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.view import View

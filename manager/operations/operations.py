@@ -8,10 +8,10 @@ from msgspec import Struct
 from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
 from manager.ingress.service_probes import ProbeService
-from manager.operations.certificates import Certificates
 from manager.operations.clock_reports import ClockReports
 from manager.operations.cluster import ClusterSettings
-from manager.operations.ingress import IngressSwitch
+from manager.operations.ingress.certificates import Certificates
+from manager.operations.ingress.settings import IngressSwitch
 from manager.operations.mesh_members import MeshMembers
 from manager.operations.networks import Networks
 from manager.operations.nodes import Nodes

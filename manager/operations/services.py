@@ -8,15 +8,18 @@ from functools import partial
 import msgspec
 
 from manager.ingress.domain_ownership import check_routes
-from manager.operations.autoscaled_services import check_autoscaled, spec_from_client
 from manager.operations.credentials import read_header, registry_auth_of, seal_registry_auth
-from manager.operations.fixed_addresses import check_fixed_addresses
 from manager.operations.lookup import find_service
-from manager.operations.references import check_references
-from manager.operations.replicated_volumes import check_replicated_volumes
-from manager.operations.service_names import random_name
-from manager.operations.service_networks import resolve_networks
-from manager.operations.spec_defaults import canonical_service, updated_endpoint
+from manager.operations.service_checks.autoscaled_services import (
+    check_autoscaled,
+    spec_from_client,
+)
+from manager.operations.service_checks.fixed_addresses import check_fixed_addresses
+from manager.operations.service_checks.references import check_references
+from manager.operations.service_checks.replicated_volumes import check_replicated_volumes
+from manager.operations.service_checks.service_names import random_name
+from manager.operations.service_checks.service_networks import resolve_networks
+from manager.operations.service_checks.spec_defaults import canonical_service, updated_endpoint
 from manager.operations.store_writer import StoreWriter
 from manager.orchestration.services.cron_jobs import check_new_schedules, check_schedule
 from manager.orchestration.services.refresh_schedules import check_update_schedule

@@ -7,7 +7,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.specs.member_readiness import Presences
+from manager.apps.services.member_readiness import Presences
 from manager.backup.due import seconds_until
 from manager.nodes.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns

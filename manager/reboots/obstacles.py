@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from itertools import chain
 from shlex import quote
 
-from manager.apps.specs.member_readiness import Presence, Presences
+from manager.apps.services.member_readiness import Presence, Presences
 from manager.backup.cluster.status import backup_status
 from manager.orchestration.tasks.readiness import (
     IN_PROGRESS,

@@ -5,7 +5,7 @@ from datetime import datetime
 from shlex import quote
 
 from manager.apps.plan.dry_run import Simulation
-from manager.apps.specs.member_readiness import Presences
+from manager.apps.services.member_readiness import Presences
 from manager.reboots.obstacles import (
     before_moves,
     failed_updates,

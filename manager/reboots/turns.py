@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.specs.member_readiness import Presences
+from manager.apps.services.member_readiness import Presences
 from manager.ingress.dns.presence import dns_presence
 from manager.orchestration.nodes.shutdowns import moves_are_done, tasks_in_grace
 from manager.reboots import obstacles

@@ -31,7 +31,7 @@ RULES = {
         {
             "manager/state/pauses.py": "the table",
             "manager/state/view.py": "defines it, and is below the table",
-            "manager/api/backups.py": "a new schedule's place may be the old cluster's",
+            "manager/api/backups/cluster.py": "a new schedule's place may be the old cluster's",
             "manager/backup/recreation/later_definitions.py": "ends with the take-over",
             "manager/backup/recreation/recreation_report.py": "advises the take-over",
         },

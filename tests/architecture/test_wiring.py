@@ -19,7 +19,7 @@ CALLERS = {
         "manager/daemon/active_manager.py",
         "tests/doubles/environment.py",
     ],
-    "manager.apps.records.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
+    "manager.apps.history.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
     "agent.loops.LoopRunner": ["agent/wiring.py"],
     "agent.cluster.current_node.CurrentNode": ["agent/wiring.py", _NODE_HOST],
     "agent.cluster.host_cluster.HostCluster": ["agent/wiring.py", _NODE_HOST],

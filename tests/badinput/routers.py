@@ -21,7 +21,7 @@ from agent.api.restore import RestoreHandlers
 from agent.api.volume_copies import VolumeCopyHandlers
 from agent.audit.recorder import Recorder
 from manager.api.app import cluster_api
-from manager.api.containers import ContainerHandlers
+from manager.api.engine.containers import ContainerHandlers
 from shoal.common.engine_http.router import Router
 from shoal.common.host.config import HostConfig
 from tests.upgrade.routes import with_handlers

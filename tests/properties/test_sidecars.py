@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from manager.apps.specs.service_specs import with_force_update
+from manager.apps.services.service_specs import with_force_update
 from manager.state.sidecars import joined_tasks
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.spec.task import Placement

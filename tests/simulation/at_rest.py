@@ -9,10 +9,14 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backup.cluster.status import backup_status
-from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.task_rules import TaskRules
-from manager.dispatcher.volumes import assigned_volumes
+from manager.dispatcher.assignments.builder import (
+    TaskAssignments,
+    assignments_for,
+    shared_assignments,
+)
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.task_rules import TaskRules
+from manager.dispatcher.assignments.volumes import assigned_volumes
 from manager.ingress.delivery import IngressDelivery
 from manager.orchestration.control_loop.table import TABLE
 from manager.state.mesh.topology import Topologies

@@ -7,7 +7,7 @@ container. The checks do not know how deciders decide; they only know what must 
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
-from manager.operations.spec_defaults import canonical_service
+from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Event

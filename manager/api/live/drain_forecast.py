@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.plan.dry_run import Simulation
-from manager.apps.specs.drain_risks import dispensable_members, drain_risks
+from manager.apps.services.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.state.serving import gets_requests

@@ -1,6 +1,6 @@
 """Converts nodes, services and tasks into the rows of the live state. Pure."""
 
-from manager.apps.status.app import service_status
+from manager.apps.api_views.app import service_status
 from manager.monitoring.problems.service_state import Standing, exit_code_of
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.tasks.slots import OutdatedTasks

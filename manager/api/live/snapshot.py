@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.live.rows import canary_mode, node_row, service_row, task_row
-from manager.apps.status.data_activity import data_activity
+from manager.apps.api_views.data_activity import data_activity
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.tasks.slots import OutdatedTasks

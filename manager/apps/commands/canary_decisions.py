@@ -5,8 +5,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.versions import missing_app
-from manager.apps.status.canaries import canaries_of, request_counts
+from manager.apps.api_views.canaries import canaries_of, request_counts
+from manager.apps.history.versions import missing_app
 from manager.operations.operations import Operations
 from manager.orchestration.updates.canary_ends import in_phase
 from manager.orchestration.updates.rolled_back_images import new_images, rejecting

@@ -9,7 +9,7 @@ import posixpath
 from msgspec.structs import replace
 
 from manager.apps.commands.run_spec import one_off_spec
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.state.view import View, adopted_volumes, creation_order

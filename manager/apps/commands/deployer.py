@@ -11,6 +11,18 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.commands.request_values import check_stored_values, with_stored_values
 from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
+from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.history.adoption import adopted_history
+from manager.apps.history.edits_outside_files import recording_edits
+from manager.apps.history.git_deploys import check_wanted
+from manager.apps.history.history_store import existing_history, history_changes, read_history
+from manager.apps.history.outcomes import marking_silent
+from manager.apps.history.rollback_choice import awaiting_data, rollback_version
+from manager.apps.history.service_source import Applied, DeployedProject, ServiceSource
+from manager.apps.history.settings import read_settings
+from manager.apps.history.source_history import app_files
+from manager.apps.history.version_notes import noting
+from manager.apps.history.versions import current_specs, followed_version
 from manager.apps.intents.caller import of_caller
 from manager.apps.intents.deploy import deploy_intent, origin_of, with_reseeded_services
 from manager.apps.intents.kinds import (
@@ -36,24 +48,12 @@ from manager.apps.plan.planner import DeployPlan, ObjectStep
 from manager.apps.plan.risk_confirmation import unconfirmed
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.plan.steps import Action
-from manager.apps.records.adoption import adopted_history
-from manager.apps.records.git_deploys import check_wanted
-from manager.apps.records.history_store import existing_history, history_changes, read_history
-from manager.apps.records.manual_edits import recording_edits
-from manager.apps.records.outcomes import marking_silent
-from manager.apps.records.rollback_choice import awaiting_data, rollback_version
-from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
-from manager.apps.records.settings import read_settings
-from manager.apps.records.source_history import app_files
-from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import current_specs, followed_version
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.render.target import Target
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.recording import new_rollout, recording
-from manager.apps.rollout.service_writer import scaling
-from manager.apps.specs.spec_entries import container_of
-from manager.apps.state.app_records import AppRecords
+from manager.apps.rollout.spec_writer import scaling
+from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.changed_options import with_changed_options
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import missing_volumes

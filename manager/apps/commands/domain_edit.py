@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.edits import converted
+from manager.apps.history.source_history import app_files
+from manager.apps.history.versions import current_specs
 from manager.apps.intents.domains import new_domains, parse_domains, record_changes, web_service
 from manager.apps.intents.kinds import ChangeDomains
-from manager.apps.records.source_history import app_files
-from manager.apps.records.versions import current_specs
 from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.clock import Clock

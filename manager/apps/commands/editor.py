@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from manager.apps.files.drift import Drift, Place, drift_of
 from manager.apps.files.edits import Converted
 from manager.apps.files.stored_project import read_project
-from manager.apps.files.value_masks import ValueMasks, with_references
+from manager.apps.files.variable_references import ValueMasks, with_references
+from manager.apps.history.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.intents.edit import edit_intent
 from manager.apps.intents.kinds import Edit
 from manager.apps.networks.completion import with_networking
 from manager.apps.plan.preview import difference, text_difference
-from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
-from manager.apps.specs.service_specs import named
+from manager.apps.services.service_specs import named
 from manager.state.view import View
 from shoal.common.compose.without_folder import spelled_out_secrets
 from shoal.common.engine_http.masking import MASKED

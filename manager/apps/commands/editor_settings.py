@@ -6,18 +6,18 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from manager.apps.commands.editor import EditorSettings
+from manager.apps.desired_state.app_state import read_state
+from manager.apps.desired_state.failed_values import judged_history
 from manager.apps.files.drift import Place
 from manager.apps.files.uses import UseFinder
-from manager.apps.files.value_masks import ValueMasks
-from manager.apps.records.history_store import read_history
-from manager.apps.records.service_source import DeployedProject, ServiceSource
-from manager.apps.records.settings import Settings, read_settings
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.records.versions import current_specs, stored_versions
+from manager.apps.files.variable_references import ValueMasks
+from manager.apps.history.history_store import read_history
+from manager.apps.history.service_source import DeployedProject, ServiceSource
+from manager.apps.history.settings import Settings, read_settings
+from manager.apps.history.source_history import SourceHistory
+from manager.apps.history.versions import current_specs, stored_versions
 from manager.apps.render.refresh import Refresher
-from manager.apps.specs.spec_entries import entry_for
-from manager.apps.state.app_state import read_state
-from manager.apps.state.failed_values import judged_history
+from manager.apps.services.spec_entries import entry_for
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.compose_files import WrittenProject

@@ -8,25 +8,25 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from manager.apps.api_views.canaries import running_canary
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.single_changes import Decide, SingleChanges
-from manager.apps.files.withheld import withheld_variables
+from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.files.admin_only_stand_ins import withheld_variables
+from manager.apps.history.history_store import read_history
+from manager.apps.history.releases import is_of_settings
+from manager.apps.history.settings import SECRET, read_settings
+from manager.apps.history.source_history import SourceHistory
+from manager.apps.history.versions import running_rollout
 from manager.apps.intents.fix import check_deploy_goes_on, fix_intent
 from manager.apps.intents.kinds import Fix
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.history import is_of_settings
-from manager.apps.records.history_store import read_history
-from manager.apps.records.settings import SECRET, read_settings
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.records.versions import running_rollout
 from manager.apps.render.values import restored_spec
 from manager.apps.rollout.following import Follower
-from manager.apps.rollout.progress import POLL_SECONDS
-from manager.apps.rollout.service_writer import ServiceWriter, StartWriter
-from manager.apps.specs.service_specs import resolved
-from manager.apps.state.app_records import AppRecords
-from manager.apps.status.canaries import running_canary
+from manager.apps.rollout.reporting.progress import POLL_SECONDS
+from manager.apps.rollout.spec_writer import ServiceWriter, StartWriter
+from manager.apps.services.service_specs import resolved
 from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations

@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.agents.tag_lookups import TagQueries
+from manager.apps.api_views.app import app_status
 from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.desired_state.followed_tags import followed_tags
+from manager.apps.history.busy_apps import why_busy
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.update import UpdateChoice
 from manager.apps.plan.node_versions import require_new_managers
-from manager.apps.records.busy_apps import why_busy
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
-from manager.apps.state.followed_tags import followed_tags
-from manager.apps.status.app import app_status
 from manager.operations.image_logins import login_of
 from manager.operations.operations import Operations
 from manager.state.keyed_changes import edit

@@ -2,9 +2,9 @@
 
 from datetime import datetime
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.settings import present, read_settings
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.history.history_store import read_history
+from manager.apps.history.settings import present, read_settings
+from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.volume_removal import AppVolumes
 from manager.state.keyed_changes import edit
 from manager.state.view import View

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from manager.apps.commands import kept_settings
 from manager.apps.commands.stop import Stop
+from manager.apps.history.git_deploys import removal_note
+from manager.apps.history.history_store import read_history
+from manager.apps.history.settings import read_settings
+from manager.apps.history.versions import stored_versions
 from manager.apps.intents.selection import dependencies
-from manager.apps.records.git_deploys import removal_note
-from manager.apps.records.history_store import read_history
-from manager.apps.records.settings import read_settings
-from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.bind_volumes import known_volumes
 from manager.apps.volumes.volume_removal import (
     AppVolumes,

@@ -5,11 +5,11 @@ That is the case under a leader before 0.4, for `/verify`, and for a domain that
 
 from collections.abc import Collection
 
+from manager.apps.api_views.app import app_status
 from manager.apps.commands.deployer import Deployer
-from manager.apps.rollout.check_events import send_check
 from manager.apps.rollout.local_cluster import LocalCluster
-from manager.apps.rollout.progress import Send
-from manager.apps.status.app import app_status
+from manager.apps.rollout.reporting.check_events import send_check
+from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
 from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import AppStatus, DeployEvent, Verdict

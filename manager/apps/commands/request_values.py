@@ -5,15 +5,15 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from manager.apps.files.admin_only_stand_ins import check_no_stand_ins, withheld_from_caller
 from manager.apps.files.flat_projects import check_keeps_stored_values
 from manager.apps.files.pasted_project import is_pasted
 from manager.apps.files.stored_project import with_literal_values
 from manager.apps.files.uses import UseFinder
-from manager.apps.files.withheld import check_no_stand_ins, withheld_from_caller
-from manager.apps.records.history_store import read_history
-from manager.apps.records.service_source import DeployedProject, ServiceSource
-from manager.apps.records.settings import read_settings
-from manager.apps.records.source_history import SourceHistory
+from manager.apps.history.history_store import read_history
+from manager.apps.history.service_source import DeployedProject, ServiceSource
+from manager.apps.history.settings import read_settings
+from manager.apps.history.source_history import SourceHistory
 from manager.operations.operations import Operations
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.settings import ProjectVariables, label_notice

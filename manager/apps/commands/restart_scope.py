@@ -7,11 +7,11 @@ from shlex import quote
 from msgspec import Struct
 
 from manager.apps.files.uses import UseFinder
+from manager.apps.history.history_store import read_history
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.source_history import SourceHistory
 from manager.apps.intents.selection import dependencies, named_services
-from manager.apps.records.history_store import read_history
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of

@@ -6,7 +6,7 @@ import shlex
 from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import server_run
-from manager.apps.specs.spec_entries import container_of, entry_for
+from manager.apps.services.spec_entries import container_of, entry_for
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View, is_stopped

@@ -3,14 +3,19 @@
 import asyncio
 from datetime import datetime, timedelta
 
+from manager.apps.api_views.app import app_status
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollout.reporting.progress import (
+    POLL_SECONDS,
+    REST_SECONDS,
+    ProgressLines,
+    Send,
+)
+from manager.apps.rollout.reporting.wording import failure_of, progress_of, task_detail
 from manager.apps.rollout.slow_starts import SlowStartWatch
-from manager.apps.rollout.wording import failure_of, progress_of, task_detail
-from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import look_at, new_watch
-from manager.apps.status.app import app_status
+from manager.apps.services.alarm import Alarm
+from manager.apps.services.service_watch import look_at, new_watch
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, Readiness, update_state
 from manager.state.serving import count_tasks

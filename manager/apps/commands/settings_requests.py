@@ -8,13 +8,13 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.api_views.running_values import running_values
+from manager.apps.api_views.settings import Reach, SettingsListing
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.files.withheld import withheld_from_caller
+from manager.apps.files.admin_only_stand_ins import withheld_from_caller
+from manager.apps.history.settings import VARIABLE, SettingKey, read_settings
 from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
-from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
-from manager.apps.status.running_values import running_values
-from manager.apps.status.settings import Reach, SettingsListing
 from manager.operations.operations import Operations
 from manager.store.draft import Draft
 from manager.store.tables import tables_of

@@ -4,14 +4,14 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from manager.apps.api_views.app import app_status
 from manager.apps.commands.deployer import Deployer
+from manager.apps.desired_state.failed_values import judged_history
+from manager.apps.history.history_store import history_changes
 from manager.apps.intents.kinds import ChangeDomains, ChangeSettings
 from manager.apps.intents.transitions import storing_settings
-from manager.apps.records.history_store import history_changes
 from manager.apps.rollout.following import Follower
-from manager.apps.rollout.progress import Send
-from manager.apps.state.failed_values import judged_history
-from manager.apps.status.app import app_status
+from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.apps.specs.service_specs import with_force_update, without_platforms
-from manager.apps.specs.spec_entries import container_of, with_container
+from manager.apps.services.service_specs import with_force_update, without_platforms
+from manager.apps.services.spec_entries import container_of, with_container
 from manager.operations.credentials import seal_registry_auth
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations

@@ -7,22 +7,27 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.api_views.app import app_status
+from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
 from manager.apps.commands.restart_scope import RestartScope
+from manager.apps.history.history_store import read_history
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.history_store import read_history
 from manager.apps.rollout.member_turns import member_groups
-from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
-from manager.apps.rollout.service_writer import StartWriter
+from manager.apps.rollout.reporting.progress import (
+    POLL_SECONDS,
+    REST_SECONDS,
+    ProgressLines,
+    Send,
+)
+from manager.apps.rollout.reporting.wording import failure_of, progress_of
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
+from manager.apps.rollout.spec_writer import StartWriter
 from manager.apps.rollout.states import Rollout, States
-from manager.apps.rollout.wording import failure_of, progress_of
-from manager.apps.specs.service_specs import with_force_update
-from manager.apps.specs.service_watch import blaming
-from manager.apps.status.app import app_status
-from manager.apps.status.canaries import ended_hold_notices
+from manager.apps.services.service_specs import with_force_update
+from manager.apps.services.service_watch import blaming
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of

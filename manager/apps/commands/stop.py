@@ -4,11 +4,11 @@ from collections.abc import Collection, Iterator
 from datetime import timedelta
 from functools import partial
 
+from manager.apps.api_views.app import app_status
+from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.intents.selection import dependencies, named_services
-from manager.apps.rollout.progress import Send
+from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
-from manager.apps.status.app import app_status
-from manager.apps.status.canaries import ended_hold_notices
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import unreachable

@@ -13,12 +13,12 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.manual_edits import recording_edits
-from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import next_version, stored_versions
+from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.history.edits_outside_files import recording_edits
+from manager.apps.history.history_store import read_history
+from manager.apps.history.version_notes import noting
+from manager.apps.history.versions import next_version, stored_versions
 from manager.apps.rollout.scaling import client_update
-from manager.apps.state.app_records import AppRecords
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, Storing

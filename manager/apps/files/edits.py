@@ -18,15 +18,15 @@ from manager.apps.compose.element import Findings
 from manager.apps.compose.file_modes import with_file_modes
 from manager.apps.compose.payload_directories import with_deployed_members
 from manager.apps.compose.project_binds import path_below
-from manager.apps.specs.merging import merged
-from manager.apps.specs.service_specs import (
+from manager.apps.services.merging import merged
+from manager.apps.services.service_specs import (
     with_shared_volumes,
     with_update_defaults,
     without_platforms,
 )
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.bind_volumes import bind_volumes
-from manager.operations.spec_defaults import canonical_service
+from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.state.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.one_shot import keeping_one_shot

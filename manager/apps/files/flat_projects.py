@@ -6,7 +6,7 @@ A stored variable cannot reach the entries that those files build from it.
 from collections.abc import Iterable, Iterator, Mapping
 
 from manager.apps.files.uses import Uses
-from manager.apps.records.service_source import ServiceSource
+from manager.apps.history.service_source import ServiceSource
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.settings import MIN_MASKED_LENGTH, ProjectVariables
 from shoal.model.compose.interpolation import Interpolator, referenced_names

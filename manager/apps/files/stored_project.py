@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.files.edits import Converted, converted
-from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
+from manager.apps.history.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.volumes.folder_sources import deployed_sources, with_relative_sources
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.compose.without_folder import KeptReader, definitions

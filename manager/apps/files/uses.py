@@ -14,7 +14,7 @@ from typing_extensions import override
 
 from manager.apps.compose.element import BOOLEANS
 from manager.apps.files.stored_project import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader
-from manager.apps.records.service_source import DeployedProject, ServiceSource
+from manager.apps.history.service_source import DeployedProject, ServiceSource
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.without_folder import definitions
 from shoal.model.apps.names import service_key

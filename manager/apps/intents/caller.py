@@ -4,8 +4,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from manager.apps.history.git_deploys import consented_email, is_from_git
 from manager.apps.intents.kinds import Intent
-from manager.apps.records.git_deploys import consented_email, is_from_git
 from manager.state.view import View
 from shoal.model.audit import Caller
 

@@ -10,8 +10,8 @@ from manager.apps.compose.app_spec import (
     with_services,
 )
 from manager.apps.compose.file_modes import file_mode_notices, with_file_modes
+from manager.apps.history.versions import current_specs
 from manager.apps.intents.kinds import Deploy
-from manager.apps.records.versions import current_specs
 from manager.apps.volumes.shared_seeds import reseeded_services
 from manager.state.view import View
 from shoal.model.api.apps import DeployRequest

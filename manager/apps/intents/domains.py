@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.settings import added_domains
+from manager.apps.history.settings import added_domains
 from manager.ingress.port_conflicts import web_ports
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View

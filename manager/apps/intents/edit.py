@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec, references_of
 from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.intents.kinds import Edit
-from manager.apps.specs.spec_entries import with_current_payloads
+from manager.apps.services.spec_entries import with_current_payloads
 from manager.state.view import View
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.versions import short_name

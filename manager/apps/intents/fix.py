@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator, Sequence
 
 from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.history.versions import current_specs, running_rollout, unwritten_services
 from manager.apps.intents.kinds import Fix
-from manager.apps.records.versions import current_specs, running_rollout, unwritten_services
-from manager.apps.specs.service_specs import named
+from manager.apps.services.service_specs import named
 from manager.state.view import View
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name

@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import Struct, field
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import SettingKey
-from manager.apps.specs.shared_objects import Payloads
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.settings import SettingKey
+from manager.apps.services.shared_objects import Payloads
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.state.view import View
 from shoal.model.api.canaries import CanaryOptions

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, in_order
+from manager.apps.history.versions import current_specs
 from manager.apps.intents.kinds import Rollback
-from manager.apps.records.versions import current_specs
-from manager.apps.specs.service_specs import with_network_names
-from manager.apps.specs.spec_entries import port_number
+from manager.apps.services.service_specs import with_network_names
+from manager.apps.services.spec_entries import port_number
 from manager.apps.volumes.bind_mounts import seeds_of
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.apps.volumes.shared_seeds import without_deleted_seeds

@@ -5,8 +5,8 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency, in_order
-from manager.apps.records.history import History
-from manager.apps.records.versions import missing_app
+from manager.apps.history.releases import History
+from manager.apps.history.versions import missing_app
 from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.view import View
 from shoal.model.apps.names import service_key

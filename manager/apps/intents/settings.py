@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.settings import (
+from manager.apps.history.settings import (
     Entry,
     Settings,
     current_secrets,
@@ -14,8 +14,8 @@ from manager.apps.records.settings import (
     read_settings,
     storing,
 )
-from manager.apps.records.versions import current_specs
-from manager.apps.specs.shared_objects import payload_changes
+from manager.apps.history.versions import current_specs
+from manager.apps.services.shared_objects import payload_changes
 from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret
 from manager.state.view import View

@@ -6,6 +6,15 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from manager.apps.desired_state.app_state import AppState, ServiceRelease
+from manager.apps.desired_state.settings import Running
+from manager.apps.history.failed_settings import with_settings_changed
+from manager.apps.history.releases import History, Specs
+from manager.apps.history.rollback_choice import rollback_version
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.settings import read_settings
+from manager.apps.history.source_history import SourceHistory
+from manager.apps.history.versions import running_rollout, unwritten_services
 from manager.apps.intents.kinds import (
     ChangeDomains,
     ChangeSettings,
@@ -17,15 +26,6 @@ from manager.apps.intents.kinds import (
     Rollback,
     Scale,
 )
-from manager.apps.records.history import History, Specs
-from manager.apps.records.rollback_choice import rollback_version
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import read_settings
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.records.value_marks import with_settings_changed
-from manager.apps.records.versions import running_rollout, unwritten_services
-from manager.apps.state.app_state import AppState, ServiceRelease
-from manager.apps.state.settings import Running
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer

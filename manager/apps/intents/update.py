@@ -5,13 +5,13 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
+from manager.apps.desired_state.followed_tags import Fixed, FollowedTag
+from manager.apps.history.busy_apps import is_updating, why_busy
+from manager.apps.history.rejected_images import has_failed, rejected_images, skipped_images
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.selection import dependencies, named_services
-from manager.apps.records.busy_apps import is_updating, why_busy
-from manager.apps.records.rejected_images import has_failed, rejected_images, skipped_images
-from manager.apps.specs.service_specs import named, without_platforms
-from manager.apps.specs.spec_entries import with_container
-from manager.apps.state.followed_tags import Fixed, FollowedTag
+from manager.apps.services.service_specs import named, without_platforms
+from manager.apps.services.spec_entries import with_container
 from manager.orchestration.updates.rolled_back_images import (
     has_returned_to_deployed_image,
     rolled_back_images,

@@ -7,7 +7,7 @@ bridge, so linked services share an overlay network instead.
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec
-from manager.apps.specs.service_specs import named
+from manager.apps.services.service_specs import named
 from manager.state.view import View
 from shoal.model.spec.network import BRIDGE, NetworkSpec, is_alias
 from shoal.model.spec.task import NetworkAttachmentConfig

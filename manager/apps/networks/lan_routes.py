@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.networks.spec_ports import ports_in, with_ports
-from manager.apps.specs.service_specs import named
+from manager.apps.services.service_specs import named
 from manager.operations.lookup import visible_networks
 from manager.state.capabilities import has_capability
 from manager.state.view import View

@@ -12,9 +12,12 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.render.target import Target
-from manager.apps.specs.service_specs import has_open_replicas
-from manager.operations.fixed_addresses import check_address_free, networks_with_options
+from manager.apps.services.service_specs import has_open_replicas
 from manager.operations.lookup import visible_networks
+from manager.operations.service_checks.fixed_addresses import (
+    check_address_free,
+    networks_with_options,
+)
 from manager.orchestration.allocator.addresses import range_of_pool
 from manager.orchestration.allocator.fixed_addresses import has_chosen_subnet
 from manager.orchestration.allocator.networks import chosen_pools

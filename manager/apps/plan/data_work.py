@@ -3,12 +3,12 @@
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.history.releases import History
+from manager.apps.history.version_backups import present_data
 from manager.apps.intents.kinds import Deploy, UpdateImages
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import ServiceStep
-from manager.apps.records.history import History
-from manager.apps.records.version_backups import present_data
 from manager.apps.render.target import Target
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app

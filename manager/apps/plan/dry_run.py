@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.apps.plan.dry_run_copies import copy_reports
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.specs.waiting_notices import waiting_warnings
+from manager.apps.services.waiting_notices import waiting_warnings
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.nodes import node_health
 from manager.orchestration.tasks.readiness import NO_NODE, readiness_of, waiting_of

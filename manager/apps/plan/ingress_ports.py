@@ -7,7 +7,7 @@ before planning, because the ingress is enabled only after the services are writ
 from collections.abc import Iterator, Mapping
 
 from manager.apps.render.target import Target
-from manager.apps.specs.spec_entries import port_number
+from manager.apps.services.spec_entries import port_number
 from manager.ingress.domain_ownership import dashboard_domain, routed_services
 from manager.ingress.port_conflicts import (
     EXAMPLE_DOMAIN,

@@ -7,7 +7,7 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
 from manager.state.capabilities import capabilities_of_version
 from manager.state.lifecycle.restarting_nodes import counts_as_ready

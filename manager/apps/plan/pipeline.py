@@ -13,7 +13,10 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.files.withheld import Withheld, withheld_variables
+from manager.apps.desired_state.app_records import history_to_store
+from manager.apps.desired_state.app_state import AppState, read_state
+from manager.apps.files.admin_only_stand_ins import Withheld, withheld_variables
+from manager.apps.history.versions import missing_app
 from manager.apps.intents.caller import of_caller
 from manager.apps.intents.fix import check_fix
 from manager.apps.intents.kinds import (
@@ -57,12 +60,9 @@ from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
-from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.target import Target
-from manager.apps.state.app_records import history_to_store
-from manager.apps.state.app_state import AppState, read_state
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.operations.credentials import registry_auth_of
 from manager.operations.image_logins import caller_logins

@@ -12,6 +12,10 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.history.history_store import history_changes
+from manager.apps.history.releases import History
+from manager.apps.history.versions import current_specs
 from manager.apps.intents.kinds import Restore, Rollback, Scale
 from manager.apps.plan.address_planning import (
     PlannedAddresses,
@@ -24,11 +28,8 @@ from manager.apps.plan.network_sizes import growth_changes
 from manager.apps.plan.reruns import NeedsAdmin, Reruns
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.plan.version import VersionPlan, idle_rollback_notice
-from manager.apps.records.history import History
-from manager.apps.records.history_store import history_changes
-from manager.apps.records.versions import current_specs
 from manager.apps.render.target import Target
-from manager.apps.specs.service_specs import (
+from manager.apps.services.service_specs import (
     as_one_off,
     keeping_one_off,
     resolved,
@@ -36,14 +37,13 @@ from manager.apps.specs.service_specs import (
     with_shared_volumes,
     with_update_defaults,
 )
-from manager.apps.specs.shared_objects import (
+from manager.apps.services.shared_objects import (
     Payloads,
     network_changes,
     payload_changes,
     side_payload,
 )
-from manager.apps.specs.spec_entries import with_payload_ids
-from manager.apps.state.app_state import AppState
+from manager.apps.services.spec_entries import with_payload_ids
 from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.operations.secrets_and_configs import new_config, new_secret

@@ -6,11 +6,11 @@ from difflib import unified_diff
 
 import msgspec
 
-from manager.apps.files.value_masks import ValueMasks
+from manager.apps.files.variable_references import ValueMasks
 from manager.apps.plan.dry_run import service_forecast
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.specs.service_risks import service_risks
-from manager.apps.specs.service_specs import named, resolved
+from manager.apps.services.service_risks import service_risks
+from manager.apps.services.service_specs import named, resolved
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules

@@ -5,12 +5,12 @@ import asyncio
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.history.settings import present
+from manager.apps.history.source_history import Sources
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
-from manager.apps.records.settings import present
-from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
-from manager.apps.state.app_state import AppState
 from manager.operations.operations import Operations
 from manager.operations.plan_context import PlanContext, planning
 from manager.state.sidecars import linked_specs

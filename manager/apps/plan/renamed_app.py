@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from manager.apps.intents.kinds import Deploy
-from manager.apps.specs.service_risks import adopted_paths
+from manager.apps.services.service_risks import adopted_paths
 from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.volume_backups import app_command

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 
 from manager.apps.compose.app_spec import AppService, Dependency, in_order
+from manager.apps.desired_state.app_state import AppState
 from manager.apps.intents.kinds import Scale
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.specs.service_specs import as_one_off, named
-from manager.apps.state.app_state import AppState
+from manager.apps.services.service_specs import as_one_off, named
 from manager.orchestration.tasks.readiness import finished_run
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.dependencies import all_dependencies

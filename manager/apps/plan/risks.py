@@ -4,12 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from manager.apps.history.edits_outside_files import edits_of, undone_edits
 from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.render.target import Target
-from manager.apps.specs.service_risks import adopted_paths, service_risks
+from manager.apps.services.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.changed_options import device_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths

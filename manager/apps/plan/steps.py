@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Dependency
-from manager.apps.specs.service_specs import with_force_update
+from manager.apps.services.service_specs import with_force_update
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of

@@ -5,6 +5,16 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.history.journal_outcomes import settled_state, unproven_services
+from manager.apps.history.releases import History
+from manager.apps.history.rollback_choice import (
+    is_after_failure,
+    last_attempt,
+    rollback_version,
+    way_further_back,
+)
+from manager.apps.history.versions import current_specs, next_version, running_rollout
 from manager.apps.intents.kinds import (
     ChangeDomains,
     ChangeValues,
@@ -16,19 +26,9 @@ from manager.apps.intents.kinds import (
     Scale,
     UpdateImages,
 )
-from manager.apps.records.history import History
-from manager.apps.records.journal_outcomes import settled_state, unproven_services
-from manager.apps.records.rollback_choice import (
-    is_after_failure,
-    last_attempt,
-    rollback_version,
-    way_further_back,
-)
-from manager.apps.records.versions import current_specs, next_version, running_rollout
 from manager.apps.render.domains import without_domains
 from manager.apps.render.target import Target
-from manager.apps.specs.service_specs import resolved
-from manager.apps.state.app_state import AppState
+from manager.apps.services.service_specs import resolved
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
 from shoal.model.apps.ledger import ANSWERED, VersionFacts

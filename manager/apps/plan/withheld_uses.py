@@ -7,13 +7,18 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
-from manager.apps.files.withheld import Withheld, stand_ins
-from manager.apps.files.withholding import in_environment, readable_names, recorded, recording
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.files.admin_only_rules import (
+    in_environment,
+    readable_names,
+    recorded,
+    recording,
+)
+from manager.apps.files.admin_only_stand_ins import Withheld, stand_ins
 from manager.apps.intents.kinds import Deploy, Edit, Fix
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.render.target import Target
-from manager.apps.specs.shared_objects import Payloads
-from manager.apps.state.app_state import AppState
+from manager.apps.services.shared_objects import Payloads
 from manager.operations.operations import Operations
 from manager.state.source_grants import held_grants
 from manager.state.view import View

@@ -4,6 +4,13 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.desired_state.settings import (
+    Running,
+    ValueReader,
+    shared_checksums,
+    stale_services,
+)
 from manager.apps.intents.kinds import (
     ChangeDomains,
     ChangeValues,
@@ -19,10 +26,8 @@ from manager.apps.render.rollbacks import revived_secret_notices
 from manager.apps.render.target import Target
 from manager.apps.render.unset_replicas import with_unset_replicas
 from manager.apps.render.values import with_values
-from manager.apps.specs.service_specs import has_open_replicas, named
-from manager.apps.specs.spec_entries import container_of, secret_ids
-from manager.apps.state.app_state import AppState
-from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
+from manager.apps.services.service_specs import has_open_replicas, named
+from manager.apps.services.spec_entries import container_of, secret_ids
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.replicas import effective_replicas
 from manager.state.view import View

@@ -12,21 +12,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.desired_state.app_state import AppState
 from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.files.stored_project import read_project
 from manager.apps.files.uses import Uses
+from manager.apps.history.service_source import Applied, ServiceSource
+from manager.apps.history.settings import SECRET, VARIABLE, SettingKey, current_secrets, present
+from manager.apps.history.source_history import Sources
 from manager.apps.networks.completion import with_networking
-from manager.apps.records.service_source import Applied, ServiceSource
-from manager.apps.records.settings import (
-    SECRET,
-    VARIABLE,
-    SettingKey,
-    current_secrets,
-    present,
-)
-from manager.apps.records.source_history import Sources
-from manager.apps.specs.service_specs import named
-from manager.apps.specs.spec_entries import (
+from manager.apps.services.service_specs import named
+from manager.apps.services.spec_entries import (
     container_of,
     entry_for,
     environment_of,
@@ -34,7 +29,6 @@ from manager.apps.specs.spec_entries import (
     with_current_payloads,
     with_entries,
 )
-from manager.apps.state.app_state import AppState
 from manager.state.view import View
 from shoal.common.masked_text import masking_errors
 from shoal.model.apps.compose_files import NOT_KEPT

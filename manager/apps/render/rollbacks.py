@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Iterator
 
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import current_secrets
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.settings import current_secrets
 from manager.apps.render.refresh import Refreshed, Refresher
-from manager.apps.specs.spec_entries import (
+from manager.apps.services.spec_entries import (
     container_of,
     environment_of,
     secret_ids,

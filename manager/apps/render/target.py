@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 
 from manager.apps.compose.app_spec import AppSpec
+from manager.apps.history.releases import Specs
+from manager.apps.history.source_history import Sources
 from manager.apps.intents.kinds import Deploy, Edit, Fix, Intent, Rollback, Scale, UpdateImages
-from manager.apps.records.history import Specs
-from manager.apps.records.source_history import Sources
-from manager.apps.specs.shared_objects import Payloads
+from manager.apps.services.shared_objects import Payloads
 
 
 class Prepared(Struct, frozen=True):

@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import SECRET, VARIABLE, Entry, SettingKey, present
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.settings import SECRET, VARIABLE, Entry, SettingKey, present
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.target import Prepared
-from manager.apps.specs.spec_entries import container_of, secret_ids
+from manager.apps.services.spec_entries import container_of, secret_ids
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 

@@ -8,10 +8,10 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_of
+from manager.apps.desired_state.app_state import AppState
+from manager.apps.history.edits_outside_files import REPLICAS, edits_in_effect, edits_of
 from manager.apps.render.target import Target
-from manager.apps.specs.service_specs import has_open_replicas
-from manager.apps.state.app_state import AppState
+from manager.apps.services.service_specs import has_open_replicas
 from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.manual import with_replicas

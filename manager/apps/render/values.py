@@ -7,18 +7,18 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
-from manager.apps.files.withheld import Withheld, stand_ins
+from manager.apps.desired_state.app_state import AppState, read_state
+from manager.apps.desired_state.failed_values import judged_history
+from manager.apps.files.admin_only_stand_ins import Withheld, stand_ins
+from manager.apps.history.settings import SECRET, VARIABLE, Settings, read_settings
 from manager.apps.intents.kinds import ChangeValues, Intent
-from manager.apps.records.settings import SECRET, VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings, revived_secret_notices
 from manager.apps.render.target import Target
 from manager.apps.render.trust import prepared_changes, unattributed, untrusted_setting
-from manager.apps.specs.service_specs import named
-from manager.apps.specs.shared_objects import Payloads
-from manager.apps.specs.spec_entries import payload_ids, secret_ids, with_payload_ids
-from manager.apps.state.app_state import AppState, read_state
-from manager.apps.state.failed_values import judged_history
+from manager.apps.services.service_specs import named
+from manager.apps.services.shared_objects import Payloads
+from manager.apps.services.spec_entries import payload_ids, secret_ids, with_payload_ids
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.scale import is_same_spec

@@ -9,10 +9,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.history.source_history import SourceHistory
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.address_budget import free_addresses
-from manager.apps.specs.service_specs import can_overlap, default_update_config
+from manager.apps.services.service_specs import can_overlap, default_update_config
 from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.tasks.new_tasks import TaskMaker

@@ -7,17 +7,17 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.gate import CanaryGate
-from manager.apps.rollout.data_results import with_way_back
 from manager.apps.rollout.data_stage import DataStage
-from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
+from manager.apps.rollout.record_writer import RolloutWriter
+from manager.apps.rollout.reporting.data_results import with_way_back
+from manager.apps.rollout.reporting.progress import POLL_SECONDS, REST_SECONDS
+from manager.apps.rollout.reporting.results import result_of, stopped
 from manager.apps.rollout.response_check import ResponseCheck
-from manager.apps.rollout.results import result_of, stopped
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.stored_steps import load, with_states
-from manager.apps.rollout.writer import RolloutWriter
-from manager.apps.state.app_records import AppRecords
 from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.concurrent import first_error

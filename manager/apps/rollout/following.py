@@ -7,25 +7,30 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.plan.steps import Action
-from manager.apps.records.history import is_of_settings
-from manager.apps.records.versions import overruled, stored_versions
-from manager.apps.rollout.check_events import send_check
-from manager.apps.rollout.data_results import data_lines
-from manager.apps.rollout.local_cluster import LocalCluster
-from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
-from manager.apps.rollout.results import stopped
-from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
-from manager.apps.rollout.wording import progress_of, task_detail
-from manager.apps.state.app_records import AppRecords
-from manager.apps.status.app import app_status
-from manager.apps.status.canaries import (
+from manager.apps.api_views.app import app_status
+from manager.apps.api_views.canaries import (
     canaries_of,
     canary_status,
     may_preview,
     progress_detail,
     watched_of,
 )
+from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.history.releases import is_of_settings
+from manager.apps.history.versions import overruled, stored_versions
+from manager.apps.plan.steps import Action
+from manager.apps.rollout.local_cluster import LocalCluster
+from manager.apps.rollout.reporting.check_events import send_check
+from manager.apps.rollout.reporting.data_results import data_lines
+from manager.apps.rollout.reporting.progress import (
+    POLL_SECONDS,
+    REST_SECONDS,
+    ProgressLines,
+    Send,
+)
+from manager.apps.rollout.reporting.results import stopped
+from manager.apps.rollout.reporting.wording import progress_of, task_detail
+from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.conversion_notices import left_out_notices
 from manager.apps.volumes.hidden_files import hidden_file_warnings

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
-from manager.apps.specs.member_readiness import Presence, Presences, joining_time
+from manager.apps.services.member_readiness import Presence, Presences, joining_time
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.unhealthy_tasks import record_of
 from manager.state.member_groups import groups_of_specs, specs_after

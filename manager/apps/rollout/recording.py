@@ -12,7 +12,7 @@ from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import is_exited_server
-from manager.apps.specs.service_specs import has_open_replicas
+from manager.apps.services.service_specs import has_open_replicas
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.credentials import registry_auth_of
 from manager.operations.operations import Operations

@@ -6,10 +6,10 @@ from datetime import timedelta
 from msgspec.structs import replace
 from typing_extensions import override
 
+from manager.apps.api_views.app import service_status
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
-from manager.apps.specs.alarm import Alarm
-from manager.apps.status.app import service_status
+from manager.apps.services.alarm import Alarm
 from manager.ingress.status import ingress_status
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of

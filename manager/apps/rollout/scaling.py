@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.apps.records.versions import running_rollout
+from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_chosen_scale, with_scale_of

@@ -17,17 +17,17 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, message_of, standing_of
-from manager.apps.rollout.overlap_hint import (
+from manager.apps.rollout.reporting.overlap_hint import (
     failed_beside_old_task,
     with_overlap_hint,
     with_port_hint,
 )
+from manager.apps.rollout.reporting.update_notices import update_notices
+from manager.apps.rollout.reporting.wording import failure_of, state_word, task_detail
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
-from manager.apps.rollout.update_notices import update_notices
-from manager.apps.rollout.wording import failure_of, state_word, task_detail
-from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_specs import with_force_update
-from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
+from manager.apps.services.alarm import Alarm
+from manager.apps.services.service_specs import with_force_update
+from manager.apps.services.service_watch import Look, cause_of, look_at, new_watch, node_faults
 from manager.orchestration.services import one_shots
 from manager.orchestration.tasks.readiness import (
     Readiness,

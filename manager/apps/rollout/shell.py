@@ -5,7 +5,7 @@ from datetime import datetime
 from functools import partial
 
 from manager.apps.rollout.canary.gate import CanaryGate
-from manager.apps.rollout.service_writer import ServiceWriter
+from manager.apps.rollout.spec_writer import ServiceWriter
 from manager.apps.rollout.states import Effect, Rollout, States, Write
 from manager.apps.rollout.step import step
 from manager.operations.waking import waking

@@ -8,11 +8,11 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.api_views.slow_starts import ways_on_and_back
 from manager.apps.rollout.canary.task_output import last_lines
-from manager.apps.rollout.progress import Send
-from manager.apps.rollout.wording import failure_of
-from manager.apps.specs.service_watch import blaming
-from manager.apps.status.slow_starts import ways_on_and_back
+from manager.apps.rollout.reporting.progress import Send
+from manager.apps.rollout.reporting.wording import failure_of
+from manager.apps.services.service_watch import blaming
 from manager.orchestration.tasks.readiness import readiness_of, trouble_of
 from manager.state.lifecycle.early_exits import awaited_imports
 from manager.state.lifecycle.first_starts import is_starting_slowly

@@ -16,7 +16,7 @@ from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.member_turns import MemberTurns
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
-from manager.apps.specs.alarm import Alarm
+from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
 from manager.orchestration.updates.rollback_target import earlier_working_spec
 from manager.state.view import View, is_stopped

@@ -6,14 +6,14 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency
+from manager.apps.history.history_store import read_history
+from manager.apps.history.source_history import SourceHistory
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.history_store import read_history
-from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.at_once import replaced_at_once
 from manager.apps.rollout.logins import open_logins
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.states import Rollout, States
-from manager.apps.specs.service_watch import blaming
+from manager.apps.services.service_watch import blaming
 from manager.operations.credentials import seal_registry_auth
 from manager.state.view import View
 from manager.store.encryption import Sealer

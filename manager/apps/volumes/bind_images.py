@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.apps.records.versions import current_specs, stored_versions
+from manager.apps.history.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.operations.operations import Operations

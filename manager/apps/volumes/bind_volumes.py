@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
-from manager.apps.records.versions import current_specs, stored_versions
+from manager.apps.history.versions import current_specs, stored_versions
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.keyed_changes import delete, edit

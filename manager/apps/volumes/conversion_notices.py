@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
-from manager.apps.specs.mount_summary import SUBJECTS, PathLine, Subject, merged_lines
+from manager.apps.services.mount_summary import SUBJECTS, PathLine, Subject, merged_lines
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState

@@ -10,7 +10,7 @@ from typing import Any
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.project_binds import path_below
-from manager.apps.records.versions import current_specs
+from manager.apps.history.versions import current_specs
 from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.state.view import View

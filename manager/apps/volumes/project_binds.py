@@ -14,7 +14,7 @@ from msgspec.structs import astuple, replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
-from manager.apps.records.versions import current_specs
+from manager.apps.history.versions import current_specs
 from manager.apps.volumes import conversion_notices, file_edits, pinning_binds
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages

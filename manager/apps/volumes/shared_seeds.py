@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService
-from manager.apps.specs.service_specs import with_network_names
+from manager.apps.services.service_specs import with_network_names
 from manager.apps.volumes.bind_mounts import seeds_of, with_seeds
 from manager.state.view import View
 from shoal.model.apps.project_binds import is_data_image

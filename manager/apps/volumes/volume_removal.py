@@ -8,9 +8,9 @@ from shlex import join
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.version_notes import note_of
-from manager.apps.records.versions import stored_versions
+from manager.apps.history.history_store import read_history
+from manager.apps.history.version_notes import note_of
+from manager.apps.history.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
 from manager.state.keyed_changes import delete, edit

@@ -5,8 +5,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.api_views.canaries import watched_of
 from manager.apps.plan.canary.candidate import replicas_for_share
-from manager.apps.status.canaries import watched_of
 from manager.automation.autoscaling.observation import total_cpu
 from manager.automation.autoscaling.policy import Policy, Sample
 from manager.automation.autoscaling.room import room_for_replicas

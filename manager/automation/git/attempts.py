@@ -6,9 +6,9 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.records.git_deploys import obstacle
-from manager.apps.records.history import is_of_settings
-from manager.apps.records.versions import followed_version, overruled, stored_versions
+from manager.apps.history.git_deploys import obstacle
+from manager.apps.history.releases import is_of_settings
+from manager.apps.history.versions import followed_version, overruled, stored_versions
 from manager.automation.git.branches import UNFINISHED, queued, successor
 from manager.automation.git.waiting_risks import without_id
 from manager.state.view import View, is_stopped

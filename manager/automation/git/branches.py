@@ -7,8 +7,8 @@ from fnmatch import fnmatchcase
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from manager.apps.records.history_store import read_history
-from manager.apps.records.version_notes import note_of
+from manager.apps.history.history_store import read_history
+from manager.apps.history.version_notes import note_of
 from manager.state.keyed_changes import delete
 from manager.state.view import View
 from shoal.model.api.git_sources import RUNNING, BranchState

@@ -8,8 +8,8 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.records.git_deploys import obstacle
-from manager.apps.records.versions import running_rollout
+from manager.apps.history.git_deploys import obstacle
+from manager.apps.history.versions import running_rollout
 from manager.automation.git.app_starts import may_be_starting
 from manager.automation.git.attempts import Progress, advanced
 from manager.automation.git.branches import (

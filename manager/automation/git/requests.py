@@ -11,8 +11,8 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from manager.agents.git_jobs import RunGitJob
-from manager.apps.records.git_deploys import is_removed
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
+from manager.apps.history.git_deploys import is_removed
 from manager.automation.git.branches import (
     Poll,
     branches_of,

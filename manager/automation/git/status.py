@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.git_deploys import is_removed, obstacle
+from manager.apps.history.git_deploys import is_removed, obstacle
 from manager.automation.git.branches import Poll, branches_of, successor, unclaimed
 from manager.automation.git.credentials import fingerprint, uses_ssh
 from manager.automation.git.decider import failure_of

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.agents.tag_lookups import TagQueries
-from manager.apps.state.followed_tags import Fixed, followed_tags
+from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.automation.outdated_images.lookups import Lookup, look_up
 from manager.operations.image_logins import login_of
 from manager.operations.operations import Operations

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from manager.apps.records.rejected_images import skipped_images
-from manager.apps.records.versions import current_specs
+from manager.apps.history.rejected_images import skipped_images
+from manager.apps.history.versions import current_specs
 from manager.state.view import View, is_review_app
 from shoal.model.api.outdated import ImageState, ImageStatus
 from shoal.model.apps.versions import app_of, short_name

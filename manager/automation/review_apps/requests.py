@@ -4,7 +4,7 @@ from datetime import datetime
 
 from msgspec.structs import asdict
 
-from manager.apps.status.app import review_status
+from manager.apps.api_views.app import review_status
 from manager.automation.review_apps.claims import claim, settings_of
 from manager.automation.review_apps.rights import check_claim
 from manager.automation.review_apps.values import ReviewValues

@@ -9,7 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.apps.records.settings import (
+from manager.apps.history.settings import (
     SECRET,
     Entry,
     SettingKey,
@@ -17,7 +17,7 @@ from manager.apps.records.settings import (
     read_settings,
     storing,
 )
-from manager.apps.specs.shared_objects import payload_changes
+from manager.apps.services.shared_objects import payload_changes
 from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret, secret_bytes
 from shoal.model.api.app_settings import Setting, SettingsList

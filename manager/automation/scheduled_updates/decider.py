@@ -5,11 +5,11 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.records.busy_apps import is_updating, why_busy
-from manager.apps.records.history import is_of_settings
-from manager.apps.records.history_store import read_history
-from manager.apps.records.rejected_images import rejected_images, unstarted_images
-from manager.apps.records.versions import followed_version
+from manager.apps.history.busy_apps import is_updating, why_busy
+from manager.apps.history.history_store import read_history
+from manager.apps.history.rejected_images import rejected_images, unstarted_images
+from manager.apps.history.releases import is_of_settings
+from manager.apps.history.versions import followed_version
 from manager.orchestration.services.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.state.keyed_changes import put
 from manager.state.pauses import SCHEDULED_UPDATES

@@ -11,7 +11,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
-from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
+from manager.dispatcher.assignments.builder import DecryptedSecrets, TaskAssignments
 from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.state.view import View
 from shoal.model.assignment import AssignedTask

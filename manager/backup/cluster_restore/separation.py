@@ -8,7 +8,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.git_deploys import is_removed
+from manager.apps.history.git_deploys import is_removed
 from manager.backup.cluster_restore import anonymous_volumes
 from manager.backup.images.status import images_of
 from manager.backup.recreation.node_copies import global_users

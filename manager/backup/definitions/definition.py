@@ -8,13 +8,13 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
-from manager.apps.files.withholding import recorded
-from manager.apps.records.history_store import read_history
-from manager.apps.records.service_source import Applied, DeployedProject
-from manager.apps.records.settings import Settings, added_domains, read_settings
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.specs.service_specs import named, with_force_update
-from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
+from manager.apps.files.admin_only_rules import recorded
+from manager.apps.history.history_store import read_history
+from manager.apps.history.service_source import Applied, DeployedProject
+from manager.apps.history.settings import Settings, added_domains, read_settings
+from manager.apps.history.source_history import SourceHistory
+from manager.apps.services.service_specs import named, with_force_update
+from manager.apps.services.spec_entries import payload_ids, with_payload_ids
 from manager.apps.volumes.bind_volumes import admin_images, known_volumes
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.backup.definitions.lasting_release import lasting_release

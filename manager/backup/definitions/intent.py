@@ -7,17 +7,17 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec, in_order
-from manager.apps.files.withholding import Names, recorded, recording
-from manager.apps.intents.kinds import Restore
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import (
+from manager.apps.files.admin_only_rules import Names, recorded, recording
+from manager.apps.history.service_source import ServiceSource
+from manager.apps.history.settings import (
     Settings,
     current_secrets,
     present,
     read_settings,
     storing,
 )
-from manager.apps.specs.shared_objects import Payloads
+from manager.apps.intents.kinds import Restore
+from manager.apps.services.shared_objects import Payloads
 from manager.apps.volumes.bind_mounts import seeds_of, with_seeds
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import named_volumes

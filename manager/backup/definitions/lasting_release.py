@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from manager.apps.records.history import History, Specs, is_of_settings
+from manager.apps.history.releases import History, Specs, is_of_settings
 from shoal.model.apps.versions import VersionState
 
 

@@ -8,9 +8,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer, patience_of
+from manager.apps.history.versions import followed_version
 from manager.apps.intents.kinds import Restore
-from manager.apps.records.versions import followed_version
-from manager.apps.specs.shared_objects import payload_changes
+from manager.apps.services.shared_objects import payload_changes
 from manager.backup.definitions import intent as intents
 from manager.backup.definitions.choice import AppBackups, choose, find_backups, volume_snapshots
 from manager.backup.definitions.definition import AppDefinition, decoded

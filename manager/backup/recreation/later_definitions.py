@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
-from manager.apps.records.versions import running_rollout
+from manager.apps.history.versions import running_rollout
 from manager.backup.definitions import intent as intents
 from manager.backup.definitions.catalog import of_app
 from manager.backup.definitions.choice import AppBackups, choose, volume_snapshots

@@ -6,8 +6,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.history.version_backups import keeping
 from manager.apps.intents.selection import dependencies
-from manager.apps.records.version_backups import keeping
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import JobTools

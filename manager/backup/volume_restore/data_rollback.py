@@ -6,9 +6,9 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.history.releases import History
+from manager.apps.history.version_backups import kept_backups
 from manager.apps.plan.databases.findings import Mismatch
-from manager.apps.records.history import History
-from manager.apps.records.version_backups import kept_backups
 from manager.backup.storage_names import storage_name
 from manager.backup.volume_restore import kept_files
 from manager.backup.volume_restore.cautions import cautions

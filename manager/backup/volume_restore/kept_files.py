@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from manager.apps.history.releases import History
 from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.plan.databases.switches import kept_copies, switch_for, unfinished
-from manager.apps.records.history import History
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.view import View

@@ -6,8 +6,8 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.records.history import History
-from manager.apps.records.version_backups import backups_of
+from manager.apps.history.releases import History
+from manager.apps.history.version_backups import backups_of
 from manager.backup.volume_restore.kept_files import Returns
 from manager.state.view import View
 from shoal.model.apps.data_upgrades import StopSnapshots

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from manager.apps.records.history import History
+from manager.apps.history.releases import History
 from manager.backup.volume_restore.restore_plan import Restoration, plan_restore
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 
-from manager.apps.records.version_backups import kept_backups
+from manager.apps.history.version_backups import kept_backups
 from manager.backup.storage_names import storage_name
 from manager.backup.volume_restore.rollback_volumes import is_only_read
 from manager.backup.volumes.catalog import run_id, snapshot_tags

@@ -7,20 +7,20 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.apps.records.versions import running_rollout
+from manager.apps.history.versions import running_rollout
+from manager.apps.rollout.reporting.wording import failure_of, task_detail
 from manager.apps.rollout.response_check import silent_services
 from manager.apps.rollout.service_stops import starting_again
 from manager.apps.rollout.slow_starts import SlowStartWatch
-from manager.apps.rollout.wording import failure_of, task_detail
-from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import (
+from manager.apps.services.alarm import Alarm
+from manager.apps.services.service_watch import (
     Look,
     blaming,
     look_at,
     new_watch,
     without_paused_update,
 )
-from manager.apps.specs.waiting_notices import waiting_warnings
+from manager.apps.services.waiting_notices import waiting_warnings
 from manager.backup.volume_restore.clients import dumped_services, should_run, start_order
 from manager.backup.volume_restore.initiators import running_again
 from manager.backup.volume_restore.restore_requests import check_of

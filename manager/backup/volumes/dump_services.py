@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
+from manager.dispatcher.assignments.builder import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name

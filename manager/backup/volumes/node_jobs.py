@@ -15,7 +15,7 @@ from manager.agents.job_streams import job_events
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
-from manager.dispatcher.assignments import DecryptedSecrets
+from manager.dispatcher.assignments.builder import DecryptedSecrets
 from manager.operations.credentials import RegistryLogins
 from manager.operations.image_logins import source_login
 from manager.operations.secrets_and_configs import secret_bytes

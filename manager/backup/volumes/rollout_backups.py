@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.version_backups import keeping
+from manager.apps.history.version_backups import keeping
 from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import AppVolume, uncovered_data, volumes_of_app
 from manager.backup.volumes.status import (

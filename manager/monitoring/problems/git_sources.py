@@ -5,8 +5,8 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.records.git_deploys import is_removed
-from manager.apps.records.versions import current_specs
+from manager.apps.history.git_deploys import is_removed
+from manager.apps.history.versions import current_specs
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.state.pauses import GIT_SOURCES

@@ -6,7 +6,7 @@ from shlex import quote
 import msgspec
 
 from manager.operations.lookup import find_node
-from manager.operations.replicated_volumes import check_managers
+from manager.operations.service_checks.replicated_volumes import check_managers
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import (
     best_for_copies,

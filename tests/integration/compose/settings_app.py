@@ -7,8 +7,8 @@ from pathlib import Path
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
-from manager.apps.records.settings import SECRET, VARIABLE
-from manager.apps.specs.spec_entries import container_of, environment_of
+from manager.apps.history.settings import SECRET, VARIABLE
+from manager.apps.services.spec_entries import container_of, environment_of
 from manager.operations.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions

@@ -6,13 +6,13 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.app import app_status
+from manager.apps.api_views.history import history
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.specs.service_specs import with_replicas
-from manager.apps.specs.spec_entries import with_container
-from manager.apps.status.app import app_status
-from manager.apps.status.history import history
+from manager.apps.services.service_specs import with_replicas
+from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.journal import SpecJournal

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
+from manager.apps.api_views.history import history
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import SingleChanges
-from manager.apps.records.versions import stored_versions
-from manager.apps.status.history import history
+from manager.apps.history.versions import stored_versions
 from manager.operations.credentials import registry_auth_of
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.services import ServiceChange

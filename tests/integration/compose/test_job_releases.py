@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.apps.specs.spec_entries import environment_of
+from manager.apps.services.spec_entries import environment_of
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import SettingsApp, with_app

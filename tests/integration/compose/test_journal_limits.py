@@ -5,12 +5,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.history import history
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.records.manual_edits import edits_of
-from manager.apps.records.versions import next_version, stored_versions
-from manager.apps.specs.spec_entries import with_container
-from manager.apps.status.history import history
+from manager.apps.history.edits_outside_files import edits_of
+from manager.apps.history.versions import next_version, stored_versions
+from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import RunRequest
 from shoal.model.api.apps import DeployRequest

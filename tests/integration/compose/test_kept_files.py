@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
+from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Edit
-from manager.apps.records.source_history import app_files
 from shoal.cli.compose.project import Project
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.compose_files import ComposeFiles

@@ -2,10 +2,10 @@
 
 import pytest
 
-from manager.apps.files.withheld import Withheld
+from manager.apps.files.admin_only_stand_ins import Withheld
 from manager.apps.render.values import restored_spec
-from manager.apps.specs.service_specs import resolved
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.service_specs import resolved
+from manager.apps.services.spec_entries import container_of
 from manager.operations.secrets_and_configs import secret_bytes
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.errors import FailedPrecondition

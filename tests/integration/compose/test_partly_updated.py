@@ -1,6 +1,6 @@
 """What users see of an app that is partly updated, and of a value that has failed."""
 
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.cli.apps.status import app_state
 from shoal.cli.settings.changes import explain_failed, services_text

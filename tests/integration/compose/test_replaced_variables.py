@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.apps.specs.spec_entries import with_entries
+from manager.apps.services.spec_entries import with_entries
 from manager.operations.services import ServiceUpdate
 from tests.integration.compose.settings_app import SettingsApp, with_app
 

@@ -19,9 +19,9 @@ from manager.apps.commands.editor_settings import editor_settings
 from manager.apps.commands.removal import AppRemover
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
-from manager.apps.records.settings import SECRET, VARIABLE
-from manager.apps.records.source_history import app_files
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.history.settings import SECRET, VARIABLE
+from manager.apps.history.source_history import app_files
+from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.automation.review_apps.claims import ending
 from manager.automation.review_apps.requests import claim_review

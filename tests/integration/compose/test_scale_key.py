@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.scaling import scaling_status
 from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
-from manager.apps.status.scaling import scaling_status
 from manager.state.replicas import rescaling
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.changes import Group

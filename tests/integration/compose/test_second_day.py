@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.start import Start
-from manager.apps.records.versions import stored_versions
+from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.capabilities import OWN_CAPABILITIES

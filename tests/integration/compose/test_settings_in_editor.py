@@ -5,11 +5,11 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.editor_settings import editor_settings
-from manager.apps.files.withheld import Withheld
-from manager.apps.records.source_history import app_files
-from manager.apps.records.versions import stored_versions
+from manager.apps.files.admin_only_stand_ins import Withheld
+from manager.apps.history.source_history import app_files
+from manager.apps.history.versions import stored_versions
 from manager.apps.render.values import restored_spec
-from manager.apps.specs.service_specs import named
+from manager.apps.services.service_specs import named
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument

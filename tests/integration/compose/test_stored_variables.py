@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.apps.records.versions import stored_versions
+from manager.apps.history.versions import stored_versions
 from manager.operations.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.app_settings import VariablesChange

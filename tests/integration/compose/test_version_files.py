@@ -4,8 +4,8 @@ import asyncio
 
 from msgspec.structs import replace
 
-from manager.apps.records.source_history import app_files
-from manager.apps.records.stored_compose_files import file_changes, read_files
+from manager.apps.history.source_history import app_files
+from manager.apps.history.stored_compose_files import file_changes, read_files
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put

@@ -9,12 +9,12 @@ import pytest
 
 from manager.access.app_images import ImageRights
 from manager.admission.host_resources import HostResources
-from manager.api.editor.compose_files import SourceHandlers
-from manager.api.editor.new_apps import NewAppHandlers
+from manager.api.apps.editor.compose_files import SourceHandlers
+from manager.api.apps.editor.new_apps import NewAppHandlers
 from manager.apps.commands.fixes import Fixes
 from manager.apps.files import uses
-from manager.apps.files.withholding import recorded
-from manager.apps.specs.spec_entries import entry_for, with_container, with_entries
+from manager.apps.files.admin_only_rules import recorded
+from manager.apps.services.spec_entries import entry_for, with_container, with_entries
 from manager.daemon import app_controllers
 from manager.operations.plan_context import current_plan
 from manager.operations.services import ServiceUpdate

@@ -13,7 +13,7 @@ from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.dns.program import carry_out
 from manager.ingress.dns.settings import Access, parse_access
 from manager.ingress.dns.zone_jobs import Job, Order, Outcome
-from manager.operations.dns_zones import DnsZones
+from manager.operations.ingress.dns_zones import DnsZones
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put

@@ -2,8 +2,8 @@
 
 from contextlib import closing
 
-from manager.apps.records.manual_edits import edits_of
-from manager.apps.state.followed_tags import Fixed, followed_tags
+from manager.apps.desired_state.followed_tags import Fixed, followed_tags
+from manager.apps.history.edits_outside_files import edits_of
 from tests.simulation.app_model.cluster import Cluster
 from tests.simulation.app_model.history import History
 

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from functools import cache
 
 from manager.access import app_images
-from manager.api import events
+from manager.api.engine import events
 from manager.audit import stored_log
 from manager.monitoring.alerts import records
 from manager.store.kv import Span

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests
 from manager.state.view import View

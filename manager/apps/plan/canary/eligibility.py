@@ -1,7 +1,7 @@
 """Decides which updates get a canary. Pure."""
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.specs.service_specs import can_overlap
+from manager.apps.services.service_specs import can_overlap
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.orchestration.tasks.slots import compare_specs

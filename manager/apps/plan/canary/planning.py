@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.api_views.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import (
     obstacle,
@@ -20,7 +21,6 @@ from manager.apps.plan.node_versions import old_nodes
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.ingress.traefik_service import ingress_nodes
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from manager.apps.plan.placement.members import Member
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from shoal.model.defaults import (
     endpoint_of,
     host_ports,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.path_rules import node_names
-from manager.apps.specs.member_readiness import UNCHECKED_WAIT, lacks_check
+from manager.apps.services.member_readiness import UNCHECKED_WAIT, lacks_check
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks

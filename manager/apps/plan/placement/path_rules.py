@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
-from manager.apps.specs.mount_summary import Subject
+from manager.apps.services.mount_summary import Subject
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
 from shoal.model.apps.placement import PathRule, PathUse

@@ -23,7 +23,7 @@ from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
-from manager.apps.specs.mount_summary import SUBJECTS, PathLine, merged_lines
+from manager.apps.services.mount_summary import SUBJECTS, PathLine, merged_lines
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.tables import Tables

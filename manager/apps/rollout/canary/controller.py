@@ -15,10 +15,11 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.api_views.canaries import uncounted_nodes, watched_of
 from manager.apps.rollout.canary.room import is_in_the_way
 from manager.apps.rollout.canary.task_output import failed_task
-from manager.apps.specs.alarm import Alarm
-from manager.apps.specs.service_watch import (
+from manager.apps.services.alarm import Alarm
+from manager.apps.services.service_watch import (
     Look,
     awaits_candidate,
     blaming,
@@ -26,7 +27,6 @@ from manager.apps.specs.service_watch import (
     look_at,
     new_watch,
 )
-from manager.apps.status.canaries import uncounted_nodes, watched_of
 from manager.operations.operations import Operations
 from manager.orchestration.canary_analysis.readings import ProbeRound, Reading
 from manager.orchestration.canary_analysis.verdicts import (

@@ -2,10 +2,10 @@
 
 from typing import NamedTuple
 
+from manager.apps.api_views.canaries import progress_detail
 from manager.apps.plan.canary.eligibility import why_not_meant, why_settings_are_unused
 from manager.apps.plan.steps import ServiceStep
-from manager.apps.rollout.overlap_hint import with_overlap_hint
-from manager.apps.status.canaries import progress_detail
+from manager.apps.rollout.reporting.overlap_hint import with_overlap_hint
 from manager.state.serving import count_tasks
 from manager.state.view import View
 from shoal.model.api.apps import ServiceFailure

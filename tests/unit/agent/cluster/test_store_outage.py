@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.cluster.store_outage import CHECK_SECONDS, RECOVERED_SECONDS, StoreOutage
-from manager.api.wire.nodes import reachability
+from manager.api.engine.wire.nodes import reachability
 from manager.monitoring.problems.quorum import quorum_of
 from manager.nodes.membership.integrity.problems import unavailable
 from shoal.common.host.host_problems import HostProblems

@@ -246,7 +246,7 @@ async def test_container_requests_are_forwarded_to_their_node(tmp_path: Path) ->
 async def test_container_search_awaits_slow_node_and_names_unreachable_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("manager.api.containers.SEARCH_SECONDS", 0)
+    monkeypatch.setattr("manager.api.engine.containers.SEARCH_SECONDS", 0)
     async with with_agents(tmp_path, w1=Agent({PLAIN: []})) as (manager, client):
         assert await client.get(f"/containers/{PLAIN}/json") == {"Id": PLAIN}
         manager.agents.sockets.clear()

@@ -8,9 +8,9 @@ import pytest
 
 from shoal.model.objects import Service, TaskStatus
 from shoal.model.states import TaskState
+from tests.unit.manager.api.engine.test_services import body, created
 from tests.unit.manager.api.manager_api import ME, WORKER, Client, Manager, manager_api
 from tests.unit.manager.api.test_cluster import task_of
-from tests.unit.manager.api.test_services import body, created
 
 
 async def job(manager: Manager, client: Client, **mode: Any) -> Service:

@@ -1,6 +1,6 @@
 """A change of settings is rolled out even if its client left while it was being stored."""
 
-from manager.api.editor.settings_rollout import lasting_stream
+from manager.api.apps.editor.settings_rollout import lasting_stream
 from shoal.model.api.apps import DeployEvent
 
 

@@ -4,8 +4,8 @@ import base64
 from pathlib import Path
 from typing import Any
 
+from tests.unit.manager.api.engine.test_services import created
 from tests.unit.manager.api.manager_api import manager_api
-from tests.unit.manager.api.test_services import created
 
 
 def using(kind: str, identity: str, name: str = "one") -> dict[str, Any]:

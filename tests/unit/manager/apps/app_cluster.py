@@ -17,10 +17,10 @@ from urllib.parse import unquote
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.history import history
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
 from manager.apps.intents.kinds import Intent
-from manager.apps.status.history import history
 from manager.state.serving import is_unhealthy, kept_predecessor
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from urllib.parse import parse_qs, urlsplit
 
-from manager.dispatcher.host_binds import with_host_binds
+from manager.dispatcher.assignments.host_binds import with_host_binds
 from manager.state.view import View
 from manager.store.codec import encode
 from shoal.model.api.host_paths import PathKind, PathState

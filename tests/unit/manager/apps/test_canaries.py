@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
 from manager.operations.services import ServiceUpdate
 from manager.store import keys
 from shoal.common.clock import monotonic

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views import domains as listing
+from manager.apps.api_views.history import history
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.domain_edit import domain_change
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.settings_rollout import SettingsRollout
-from manager.apps.status import domains as listing
-from manager.apps.status.history import history
 from manager.monitoring.problems.domains import unserved_domains
 from manager.store.tables import tables_of
 from shoal.common.compose.without_folder import KeptReader

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.records.manual_edits import edits_of, storing_edits
-from manager.apps.records.source_history import app_files
-from manager.apps.specs.spec_entries import with_container
-from manager.apps.state.app_records import AppRecords
-from manager.apps.state.followed_tags import Fixed, followed_tags
+from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.desired_state.followed_tags import Fixed, followed_tags
+from manager.apps.history.edits_outside_files import edits_of, storing_edits
+from manager.apps.history.source_history import app_files
+from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
 from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.objects import TaskStatus

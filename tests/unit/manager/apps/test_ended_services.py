@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState

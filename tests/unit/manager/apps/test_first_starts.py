@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.image_update import update_intent
 from manager.apps.rollout import slow_starts
-from manager.dispatcher.task_rules import TaskRules
+from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of

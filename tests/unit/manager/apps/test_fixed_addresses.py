@@ -9,9 +9,9 @@ from agent.engine.task_to_container import attachments_of
 from manager.apps.compose.conversion import convert
 from manager.apps.files.edits import converted
 from manager.apps.intents.edit import edit_intent
-from manager.apps.specs.service_specs import with_network_names
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.networks import task_networks
+from manager.apps.services.service_specs import with_network_names
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.networks import task_networks
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.assignment import AssignedTask
 from shoal.model.changes import Event

@@ -9,8 +9,8 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.compose.app_spec import AppSpec
+from manager.apps.history.releases import KEPT_VERSIONS
 from manager.apps.intents.kinds import ChangeValues
-from manager.apps.records.history import KEPT_VERSIONS
 from manager.operations.services import ServiceUpdate
 from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_lifecycle import ScaleRequest

@@ -8,7 +8,7 @@ import pytest
 from manager.apps.compose.conversion import convert
 from manager.apps.files.drift import drift_of
 from manager.apps.files.edits import converted
-from manager.apps.specs.service_specs import with_network_names
+from manager.apps.services.service_specs import with_network_names
 from manager.ingress.traefik_service import proxy_spec
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.audit import Caller, CallerKind

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.specs.spec_entries import with_container
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
+from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
 from manager.orchestration.services import uptimes
 from manager.orchestration.services.one_shots import conversion

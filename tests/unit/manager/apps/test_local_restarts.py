@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.dispatcher.task_rules import TaskRules
+from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
 from manager.state.lifecycle.local_restarts import local_restarts
 from manager.store.draft import Draft

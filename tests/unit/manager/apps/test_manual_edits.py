@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from manager.apps.records.manual_edits import MAX_EDITS, undone_edits, with_edit
+from manager.apps.history.edits_outside_files import MAX_EDITS, undone_edits, with_edit
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.objects import EPOCH

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from manager.apps.compose.conversion import convert
-from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from shoal.model.apps.names import built_image_name, service_name
 from shoal.model.apps.versions import short_name
 from shoal.model.compose.compose_text import compose_document

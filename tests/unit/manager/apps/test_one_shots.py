@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
+from manager.apps.api_views.app import app_status
 from manager.apps.files.drift import drift_of
 from manager.apps.files.edits import converted
 from manager.apps.intents.edit import edit_intent
-from manager.apps.specs.service_specs import with_network_names
-from manager.apps.status.app import app_status
+from manager.apps.services.service_specs import with_network_names
 from shoal.model.defaults import Mode, is_job, mode_of, restart_rule
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState

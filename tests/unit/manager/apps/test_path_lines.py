@@ -1,6 +1,6 @@
 """A plan has one line for each path, and advice that fits it."""
 
-from manager.apps.specs.mount_summary import PathLine, merged_lines
+from manager.apps.services.mount_summary import PathLine, merged_lines
 from shoal.model.apps.project_binds import PathKind
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding

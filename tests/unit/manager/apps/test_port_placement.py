@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.app import app_status
 from manager.apps.plan.address_survey import AddressFinder, survey_addresses
-from manager.apps.status.app import app_status
 from shoal.common.engine_http.callers import acting_as, caller_is_limited
 from shoal.model.apps.port_addresses import AddressState, PortAddresses
 from shoal.model.audit import Caller, CallerKind

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from manager.apps.api_views.domains import domains_of_app
 from manager.apps.compose.conversion import convert
-from manager.apps.status.domains import domains_of_app
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import ingress_nodes
 from shoal.cli.domains.listing import print_domains

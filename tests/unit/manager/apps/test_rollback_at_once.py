@@ -9,8 +9,8 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.assignments import shared_assignments
-from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.builder import shared_assignments
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.ingress.backends import routed_ports
 from manager.operations.services import ServiceUpdate
 from manager.state.serving import gets_requests

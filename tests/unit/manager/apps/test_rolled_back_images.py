@@ -7,7 +7,7 @@ import pytest
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.specs.spec_entries import with_container
+from manager.apps.services.spec_entries import with_container
 from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses
 from manager.operations.services import ServiceUpdate

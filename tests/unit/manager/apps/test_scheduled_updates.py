@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.history.rejected_images import rejected_images
 from manager.apps.plan import pipeline
-from manager.apps.records.rejected_images import rejected_images
 from manager.automation.git.branches import successor
 from manager.monitoring.alerts.rules import is_alerted
 from manager.monitoring.problems.scheduled_updates import failed_updates

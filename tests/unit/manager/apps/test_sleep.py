@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
 from manager.automation.autoscaling.sleep import CLOSED_SECONDS, Sleep
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_spec, proxy_tasks

@@ -5,12 +5,12 @@ from datetime import timedelta
 
 import pytest
 
+from manager.apps.api_views.app import app_status
 from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
+from manager.apps.history.versions import stored_versions
 from manager.apps.plan.node_versions import require_new_managers
-from manager.apps.records.versions import stored_versions
-from manager.apps.status.app import app_status
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest

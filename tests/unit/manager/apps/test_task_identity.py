@@ -2,7 +2,10 @@
 
 from typing import Any
 
-from manager.dispatcher.network_assignments import NetworkAssignment, NetworkAssignments
+from manager.dispatcher.assignments.network_assignments import (
+    NetworkAssignment,
+    NetworkAssignments,
+)
 from shoal.model.assignment import NetworkService
 from shoal.model.ids import NetworkID
 from shoal.model.volumes.locations import AnonymousVolumes

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.task_rules import TaskRules
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of

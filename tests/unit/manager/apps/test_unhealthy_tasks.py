@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.assignments import shared_assignments
-from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.builder import shared_assignments
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import status_key

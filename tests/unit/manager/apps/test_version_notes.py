@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from manager.apps.records.history import KEPT_VERSIONS
-from manager.apps.records.versions import stored_versions
-from manager.apps.status.history import history
+from manager.apps.api_views.history import history
+from manager.apps.history.releases import KEPT_VERSIONS
+from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
 from shoal.model.access.api import Role
 from shoal.model.access.records import User

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from manager.apps.api_views.app import app_status
+from manager.apps.api_views.history import history
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.status.app import app_status
-from manager.apps.status.history import history
 from manager.images.hosts import ImageHosts
 from manager.operations.services import ServiceUpdate
 from manager.store.codec import encode

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.live.drain_forecast import drain_forecast
-from manager.apps.specs.drain_risks import drain_risks
+from manager.apps.services.drain_risks import drain_risks
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from manager.volumes.moves import new_hold

@@ -8,7 +8,7 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.rollout.step import step
 from manager.apps.rollout.stored_steps import load
-from manager.apps.specs.service_specs import with_force_update
+from manager.apps.services.service_specs import with_force_update
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.canaries import CanaryOptions

@@ -10,8 +10,8 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from manager.api.backups import BackupHandlers
-from manager.api.volume_backups import VolumeBackupHandlers
+from manager.api.backups.cluster import BackupHandlers
+from manager.api.backups.volume_backups import VolumeBackupHandlers
 from manager.backup.storage.repository import RepositoryDamaged
 from manager.backup.volume_controller import VolumeBackups
 from manager.backup.volumes.job_tools import JobTools

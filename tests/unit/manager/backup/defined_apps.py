@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from manager.api.definition_restore import DefinitionRestoreHandlers
+from manager.api.backups.definition_restore import DefinitionRestoreHandlers
 from manager.backup.definitions.saving import DefinitionBackups
 from manager.backup.definitions.status import definition_statuses
 from manager.backup.images.tools import ImageTools

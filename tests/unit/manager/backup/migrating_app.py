@@ -4,9 +4,9 @@ import asyncio
 
 from msgspec.structs import replace
 
-from manager.api.data_rollback import DataRollbackHandlers
+from manager.api.apps.data_rollback import DataRollbackHandlers
 from manager.apps.commands.deployer import Deployer
-from manager.apps.records.version_backups import kept_backups
+from manager.apps.history.version_backups import kept_backups
 from manager.state.view import is_stopped
 from shoal.model.api.apps import DataRollbackRequest, DeployRequest
 from shoal.model.capabilities import OWN_CAPABILITIES

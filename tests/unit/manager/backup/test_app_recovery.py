@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.records.settings import read_settings
+from manager.apps.history.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.operations.credentials import registry_auth_of

@@ -307,7 +307,7 @@ async def test_limited_deployer_cannot_restore_a_volume_that_another_app_mounts(
     await changed_since_backup(apps)
     await apps.deploy(app_with("files") | {"volumes": {"files": {"name": "shop_files"}}}, "x")
     with pytest.MonkeyPatch.context() as patch, deployer("deployer of shop"):
-        patch.setattr("manager.api.volume_backups.NodeVolumes", lambda _: apps.disks)
+        patch.setattr("manager.api.backups.volume_backups.NodeVolumes", lambda _: apps.disks)
         await apps.call(apps.handlers.plan, RestoreRequest(volumes=("db",)))
         with pytest.raises(PermissionDenied, match="shop_files is also used outside"):
             await apps.restore()

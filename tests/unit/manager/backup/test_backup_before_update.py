@@ -7,9 +7,9 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.history import history
 from manager.apps.commands.editor import Editor
 from manager.apps.rollout.service_stops import stopping
-from manager.apps.status.history import history
 from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.repositories import Retention

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from manager.api.data_rollback import DataRollbackHandlers
+from manager.api.apps.data_rollback import DataRollbackHandlers
 from manager.apps.plan.databases.switches import kept_copies
 from manager.backup.volume_restore.switch_job import NODE_WAIT
 from manager.orchestration.scheduler.outdated_copies import outdated_copies

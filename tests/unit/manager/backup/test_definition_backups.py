@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.services.spec_entries import container_of
 from manager.backup.definitions.catalog import expired_definitions
 from manager.backup.definitions.definition import decoded
 from manager.backup.definitions.status import definition_statuses

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from manager.api.recreation import RecreationHandlers
+from manager.api.backups.recreation import RecreationHandlers
 from manager.backup.cluster_restore import separation
 from manager.backup.recreation.later_definitions import LaterDefinitions
 from manager.backup.recreation.recreation_report import recreation_status

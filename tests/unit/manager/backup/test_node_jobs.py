@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.agents.connector import AgentConnection
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
 from manager.backup.volumes.node_jobs import NodeJobs
-from manager.dispatcher.assignments import DecryptedSecrets
+from manager.dispatcher.assignments.builder import DecryptedSecrets
 from manager.store.encryption import Sealer
 from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.container import Mount

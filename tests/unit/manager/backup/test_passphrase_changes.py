@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, patch
 import msgspec
 import pytest
 
-from manager.api.backups import BackupHandlers
+from manager.api.backups.cluster import BackupHandlers
 from manager.backup.storage.passphrases import MOST_KEPT
 from manager.backup.volumes.status import schedule_of
 from manager.backup.volumes.storages import Storages

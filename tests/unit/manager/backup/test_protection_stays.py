@@ -4,7 +4,7 @@ import asyncio
 
 from msgspec.structs import replace
 
-from manager.api.backups import BackupHandlers
+from manager.api.backups.cluster import BackupHandlers
 from manager.apps.volumes.bind_mounts import with_mounts
 from shoal.model.changes import Update
 from shoal.model.container import Mount

@@ -7,7 +7,7 @@ from manager.backup.cluster_restore.node_records import next_incarnation, surviv
 from manager.backup.cluster_restore.report import notes
 from manager.backup.cluster_restore.restorer import steps
 from manager.backup.cluster_restore.volumes import lost_disk
-from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
+from manager.dispatcher.assignments.builder import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.services import job_modes, replicated_mode
 from manager.orchestration.updates import rolling_update

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from agent.cluster.restored_claims import with_lost_claims_marked
 from manager.backup.cluster_restore.report import notes
 from manager.backup.volumes.restore_targets import is_homeless, targets_of
-from manager.dispatcher.volumes import assigned_volumes
+from manager.dispatcher.assignments.volumes import assigned_volumes
 from manager.monitoring.problems.volumes import volume_actions
 from manager.volumes.moves import finish, new_hold
 from shoal.model.api.volume_transfer import HoldRequest, VolumeHold

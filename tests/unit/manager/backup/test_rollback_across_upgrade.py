@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.api.data_rollback import DataRollbackHandlers
+from manager.api.apps.data_rollback import DataRollbackHandlers
 from manager.backup.volumes.catalog import app_backups, saved_of_app
 from shoal.model.api.apps import DataRollbackRequest
 from shoal.model.apps.data_upgrades import StopSnapshots

@@ -3,7 +3,7 @@
 import asyncio
 
 from manager.api.live.rows import service_row
-from manager.apps.status.app import app_status
+from manager.apps.api_views.app import app_status
 from manager.monitoring.problems.service_state import standing_of
 from shoal.cli.apps.canaries import short_state, state_text
 from tests.unit.manager.api.manager_api import ME

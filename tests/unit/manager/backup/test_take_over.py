@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock, patch
 import pytest
 from msgspec.structs import replace
 
-from manager.api import volume_backups
-from manager.api.backups import BackupHandlers
+from manager.api.backups import volume_backups
+from manager.api.backups.cluster import BackupHandlers
 from manager.backup.cluster.operations import Backups
 from manager.backup.cluster.scheduled_backups import ScheduledBackups
 from manager.backup.cluster.status import backup_status

@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.apps.specs.member_readiness import Presences
+from manager.apps.services.member_readiness import Presences
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.control_loop.table import TABLE
 from manager.reboots.obstacles import before_moves, before_order

@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.api.backups import BackupHandlers
-from manager.apps.specs.member_readiness import Presences
+from manager.api.backups.cluster import BackupHandlers
+from manager.apps.services.member_readiness import Presences
 from manager.backup.due import next_time
 from manager.backup.volume_controller import HEAD_START
 from manager.backup.volumes.status import backup_status

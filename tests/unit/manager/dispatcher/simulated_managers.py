@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from agent.cluster.assignments import NOTHING, merge
 from manager.daemon.wiring import Blueprint, ManagerParts
-from manager.dispatcher.assignments import DecryptedSecrets
+from manager.dispatcher.assignments.builder import DecryptedSecrets
 from manager.operations.operations import RandomSources
 from manager.store.codec import encode
 from manager.store.commit import Commit

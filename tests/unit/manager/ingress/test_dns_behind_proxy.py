@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.apps.status import domains
+from manager.apps.api_views import domains
 from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.model.ingress.api import IngressHost, IngressStatus, ProxyStatus
 from shoal.model.ingress.front_proxies import FrontProxies

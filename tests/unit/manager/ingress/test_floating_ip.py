@@ -24,7 +24,7 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.floating_ip import floating_ip_problems
 from manager.monitoring.problems.service_state import standing_of
-from manager.operations.floating_ip import FloatingService
+from manager.operations.ingress.floating_ip import FloatingService
 from manager.state import pauses
 from manager.state.view import floating_ip_of
 from manager.store.codec import encode

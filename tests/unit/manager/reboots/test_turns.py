@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.specs.member_readiness import Presences
+from manager.apps.services.member_readiness import Presences
 from manager.backup.cluster_restore.report import notes
 from manager.backup.cluster_restore.restorer import steps
 from manager.backup.take_over import paused_work

@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from manager.api.wire.services import service_json
-from manager.apps.status.scaling import scaling_status
+from manager.api.engine.wire.services import service_json
+from manager.apps.api_views.scaling import scaling_status
 from manager.automation.autoscaling.autoscaler import Autoscaler
-from manager.operations.autoscaled_services import shown_replicas
+from manager.operations.service_checks.autoscaled_services import shown_replicas
 from manager.operations.services import ServiceUpdate
 from manager.state.replicas import effective_replicas
 from manager.store.codec import encode

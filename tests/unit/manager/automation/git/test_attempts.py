@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.history import history
+from manager.apps.api_views.history import history
 from manager.backup.cluster_restore import separation
 from manager.backup.take_over import paused_work
 from manager.operations.wait_until import wait_until

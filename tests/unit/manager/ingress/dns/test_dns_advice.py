@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.domains import checked
+from manager.apps.api_views.domains import checked
 from manager.ingress.status import ingress_status
 from shoal.common.deploy_checks.dns_advice import advice_for_domains, advice_for_new_domain
 from shoal.model.api.domains import DnsCheck, DnsState, DomainSource, DomainStatus

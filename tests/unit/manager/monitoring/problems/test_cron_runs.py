@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.app import service_status
+from manager.apps.api_views.app import service_status
 from manager.orchestration.tasks.readiness import readiness_of
 from shoal.model.objects import JobStatus
 from shoal.model.states import TaskState

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from manager.operations.networks import canonical_network
-from manager.operations.spec_defaults import canonical_service
+from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.orchestration.allocator import networks, ports, task_addresses, virtual_ips
 from manager.state.view import NetworkUse
 from manager.store.draft import Draft

@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from manager.dispatcher.assignments.replication import assigned_replication
 from manager.dispatcher.copy_histories import updated_histories
-from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.serving import awaits_successor
 from manager.state.view import incarnation_of

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from manager.dispatcher.replication import assigned_replication
+from manager.dispatcher.assignments.replication import assigned_replication
 from shoal.model.replication.records import Discard, DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import Action
 from tests.unit.manager.orchestration.replication.cluster import Agent, Cluster

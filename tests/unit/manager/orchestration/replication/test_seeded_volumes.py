@@ -1,7 +1,7 @@
 """A replicated volume that holds project files."""
 
 from manager.apps.volumes.bind_volumes import nodes_with
-from manager.dispatcher import seeded_volumes
+from manager.dispatcher.assignments import seeded_volumes
 
 
 def test_only_the_primary_is_asked_about_the_files(cluster, monkeypatch):

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.api.wire.events import event_message
-from manager.dispatcher.replication import assigned_replication
+from manager.api.engine.wire.events import event_message
+from manager.dispatcher.assignments.replication import assigned_replication
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from shoal.model.api.problems import ProblemKind
 from shoal.model.changes import Event

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.api.wire.tasks import task_json
+from manager.api.engine.wire.tasks import task_json
 from manager.operations.list_filters import list_tasks
 from manager.orchestration.restarts.lost_tasks import REPORT_TIME
 from manager.state.serving import count_tasks

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.volume_restore.replacement_node import restore_target
-from manager.dispatcher.volumes import assigned_volumes
+from manager.dispatcher.assignments.volumes import assigned_volumes
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.volumes import left_behind
 from manager.orchestration.scheduler.host_mounts import known_host_mounts

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status.app import service_status
+from manager.apps.api_views.app import service_status
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_schedule, next_run
 from manager.orchestration.tasks.readiness import readiness_of

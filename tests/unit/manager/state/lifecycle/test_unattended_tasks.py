@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.kept_backends import KeptBackends
-from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.assignments.kept_backends import KeptBackends
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.state.lifecycle.unattended_tasks import keeps_requests
 from manager.state.serving import gets_requests
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion

@@ -1,6 +1,6 @@
 """The topology that each node gets, and when it is built anew."""
 
-from manager.dispatcher.mesh_topology import TopologyAssignments
+from manager.dispatcher.assignments.topology_cache import TopologyAssignments
 from manager.orchestration.allocator.pools import span_of, taken_by_others
 from manager.state.mesh.topology import Topologies, topology_of
 from shoal.model.changes import Delete

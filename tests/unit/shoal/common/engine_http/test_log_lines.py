@@ -4,7 +4,7 @@ from itertools import starmap
 
 import pytest
 
-from manager.api.logs import LogOptions, TaskLogReader
+from manager.api.engine.logs import LogOptions, TaskLogReader
 from shoal.common.engine_http.frames import STDOUT
 from shoal.common.engine_http.log_lines import CONTINUATION, MAX_LINE_BYTES, LineSplitter
 from tests.unit.manager.api.manager_api import WORKER

@@ -1,0 +1,1 @@
+"""The routes of apps: deploys, canaries, settings, git sources and updates."""

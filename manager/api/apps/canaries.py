@@ -1,0 +1,81 @@
+"""Listing, promoting and aborting canaries: HTTP handlers over `manager.apps`."""
+
+from collections.abc import Awaitable, Callable
+
+from aiohttp import web
+
+from manager.api.apps.deploys import roll_out
+from manager.api.backend import Backend
+from manager.apps.api_views.canaries import (
+    canaries_of,
+    canary_status,
+    may_preview,
+    watched_of,
+    with_traffic,
+)
+from manager.apps.commands.canary_decisions import CanaryDecider
+from manager.apps.rollout.following import Follower
+from shoal.common.aio.concurrent import run_by_key
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import current_caller
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.canaries import CanaryDecision
+from shoal.model.canary.records import CanaryMode
+from shoal.model.traffic import Traffic
+
+_COUNTER_SECONDS = 2.0
+
+
+class CanaryHandlers:
+    """The handlers of canaries."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    @handles(shoal_routes.CANARY_LIST)
+    async def list(self, call: Call) -> web.StreamResponse:
+        view, app = (await self._backend.read(call)).memory, call.parts["app"]
+        traffic = await self._traffic(app, _COUNTER_SECONDS)
+        with_key = may_preview(current_caller())
+        statuses = []
+        for canary, service in canaries_of(view, app):
+            status = canary_status(view, canary, service, with_key=with_key)
+            if canary.is_routed and canary.candidate in traffic:
+                status = with_traffic(view, status, traffic[canary.candidate])
+            statuses.append(status)
+        return call.json(statuses)
+
+    @handles(shoal_routes.CANARY_PROMOTE)
+    async def promote(self, call: Call) -> web.StreamResponse:
+        return await self._decide(call, CanaryDecider.promote, _COUNTER_SECONDS)
+
+    @handles(shoal_routes.CANARY_ABORT)
+    async def abort(self, call: Call) -> web.StreamResponse:
+        return await self._decide(call, CanaryDecider.abort, 0)  # it must not wait for counts
+
+    async def _decide(
+        self, call: Call, decide: Callable[[CanaryDecider], Awaitable[int]], seconds: float
+    ) -> web.StreamResponse:
+        backend, app = self._backend, call.parts["app"]
+        request = await call.body(CanaryDecision)
+        await backend.operations.barrier.wait()
+        traffic = await self._traffic(app, seconds)
+        version = await decide(
+            CanaryDecider(
+                backend.operations, backend.clock.now(), app, request.version, traffic
+            )
+        )
+        return await roll_out(
+            call, Follower(backend.operations, backend.ask_agent, app, version), ()
+        )
+
+    async def _traffic(self, app: str, seconds: float) -> dict[str, Traffic]:
+        """Return the counts of the app's canaries that serve visitors, by candidate."""
+        watched = [
+            watched_of(canary, service.spec.name)
+            for canary, service in canaries_of(self._backend.operations.memory, app)
+            if canary.is_routed and canary.mode is not CanaryMode.PREVIEW
+        ]
+        read = self._backend.traffic.read_complete
+        return await run_by_key((one.canary, read(one, seconds)) for one in watched)

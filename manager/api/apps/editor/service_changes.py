@@ -1,0 +1,127 @@
+"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands`."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.fixes import Fixes
+from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
+from manager.apps.services.service_risks import service_risks
+from manager.operations.lookup import find_service
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.services import SecretChange, ServiceChange
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+
+_InApp = Callable[[Fixes], Awaitable[None]]
+
+
+class ChangeHandlers:
+    """Handlers that change one service: pause, resume, roll back, restart, update."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._operations = backend.operations
+        self._clock = backend.clock
+        self._changes = SingleChanges(backend.operations, backend.clock)
+        self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
+
+    @handles(shoal_routes.SERVICE_PAUSE)
+    async def pause(self, call: Call) -> web.StreamResponse:
+        for service in await self._named(call):
+            await self._changes.write(service, self._changes.pause, "paused")
+        return call.empty(204)
+
+    @handles(shoal_routes.SERVICE_RESUME)
+    async def resume(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.resume, "resumed", Fixes.resume)
+
+    @handles(shoal_routes.SERVICE_ROLLBACK)
+    async def rollback(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.rollback, "rolled back", Fixes.roll_back)
+
+    @handles(shoal_routes.SERVICE_RESTART)
+    async def restart(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.restart, "restarted", Fixes.restart)
+
+    @handles(shoal_routes.SERVICE_CHANGE)
+    async def change(self, call: Call) -> web.StreamResponse:
+        wanted = await call.body(ServiceChange)
+        change = partial(self._changes.change, wanted)
+        return await self._write(call, change, "updated", lambda app: app.change(wanted))
+
+    @handles(shoal_routes.SERVICE_SET_SPEC)
+    async def spec(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(ServiceSpec)
+        change = partial(self._changes.replace_spec, spec, call.number("base", 0))
+        return await self._write(call, change, "updated", lambda app: app.edit(change))
+
+    @handles(shoal_routes.SERVICE_RISKS)
+    async def risks(self, call: Call) -> web.StreamResponse:
+        if (replicas := parse_integer(text := call.text("replicas"))) is None:
+            raise InvalidArgument(
+                f"replicas: expected a number, not {text!r}", field="replicas"
+            )
+        await self._operations.barrier.wait()
+        service = find_service(self._operations.memory, call.parts["id"])
+        scaled = self._changes.change(ServiceChange(replicas=replicas), service)
+        return call.json(service_risks(self._operations.memory, service, scaled.spec))
+
+    @handles(shoal_routes.SERVICE_SET_SECRET)
+    async def secret(self, call: Call) -> web.StreamResponse:
+        wanted, services = await call.body(SecretChange), await self._named(call)
+        self._changes.mounted_secret(wanted.name, services[0])
+        groups, left = self._by_app(services), list[Service]()
+        left += groups.pop("", ())
+        for group in groups.values():
+            app = self._fixes(call, group)
+            if key := app.stored_secret(wanted.name):
+                await app.set_secret(key, wanted.value)
+            else:
+                app.check_may_edit()  # before a secret is created for it
+                left += group
+        if left:
+            change = await self._changes.create_successor(wanted, services[0])
+            await self._apply(
+                call, left, change, "given a new secret", lambda a: a.edit(change)
+            )
+        return call.empty(204)
+
+    async def _named(self, call: Call) -> list[Service]:
+        await self._operations.barrier.wait()
+        view = self._operations.memory
+        named = (find_service(view, name) for name in (call.parts["id"], *call.texts("also")))
+        return list({found.id: found for found in named}.values())
+
+    def _by_app(self, services: Sequence[Service]) -> dict[str, list[Service]]:
+        groups: dict[str, list[Service]] = {}
+        for service in services:
+            groups.setdefault(owning_app(self._operations.memory, service), []).append(service)
+        return groups
+
+    def _fixes(self, call: Call, services: Sequence[Service]) -> Fixes:
+        force = call.flag("force")
+        return Fixes(self._operations, self._clock, self._deployer, services, force=force)
+
+    async def _write(
+        self, call: Call, change: Decide, done: str, in_app: _InApp
+    ) -> web.StreamResponse:
+        await self._apply(call, await self._named(call), change, done, in_app)
+        return call.empty(204)
+
+    async def _apply(
+        self, call: Call, services: Sequence[Service], change: Decide, done: str, in_app: _InApp
+    ) -> None:
+        """Run `in_app` once for each app, and then write `change` for services of no app."""
+        groups = self._by_app(services)
+        standalone = groups.pop("", ())
+        for group in groups.values():
+            await in_app(self._fixes(call, group))
+        for service in standalone:
+            await self._changes.write(service, change, done)

@@ -1,0 +1,101 @@
+"""Answers a request that changes an app's settings with the events of its rollout."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+
+from aiohttp import web
+
+from manager.api.apps.deploys import ask_to_confirm
+from manager.api.apps.editor.verdicts import check_email
+from manager.api.backend import Backend
+from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.domain_edit import domain_change
+from manager.apps.commands.request_check import RequestCheck
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.intents.kinds import ChangeSettings, ChangeValues
+from manager.apps.rollout.reporting.progress import Send
+from manager.apps.rollout.response_check import DOMAIN_SECONDS
+from shoal.common.engine_http.call import Call
+from shoal.model.api.app_settings import SettingsChange
+from shoal.model.api.apps import DeployEvent
+from shoal.model.api.domains import DomainChange
+
+
+class SettingsRollouts:
+    """Shared by the handlers of variables, secrets and domains."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
+        self._check = RequestCheck(backend.operations, self._deployer)
+
+    async def apply(
+        self,
+        call: Call,
+        intent: ChangeValues,
+        options: SettingsChange,
+        notices: Iterable[str] = (),
+        when_stored: Callable[[], Awaitable[None]] | None = None,
+    ) -> web.StreamResponse:
+        """Roll out a change as a version, even if the client leaves."""
+        rollout = self._rollout(intent, options)
+        try:
+            await rollout.begin()
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
+        if when_stored is not None:
+            await when_stored()
+        response, send = await lasting_stream(call, notices)
+        await rollout.run(send, partial(self._check.send_verified, timeout=options.timeout))
+        return response
+
+    async def apply_domains(
+        self, call: Call, app: str, request: DomainChange
+    ) -> web.StreamResponse:
+        """Like `apply`. Added domains are verified, which turns the ingress on if need be."""
+        check_email(request.email)
+        edit = await domain_change(self._backend.operations, self._backend.clock, app, request)
+        options = SettingsChange(
+            timeout=request.timeout,
+            confirmed=request.confirmed,
+            canary=request.canary,
+            request_id=request.request_id,
+        )
+        rollout = self._rollout(edit.intent, options)
+        try:
+            await rollout.begin()
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
+        response, send = await lasting_stream(call)
+        seconds = request.timeout or DOMAIN_SECONDS
+        verify = partial(self._check.send_verified, timeout=seconds, email=request.email)
+        await rollout.run(send, verify, edit.service)
+        return response
+
+    def _rollout(self, intent: ChangeSettings, options: SettingsChange) -> SettingsRollout:
+        backend = self._backend
+        return SettingsRollout(backend.operations, self._deployer, intent, options)
+
+
+async def lasting_stream(
+    call: Call, notices: Iterable[str] = ()
+) -> tuple[web.StreamResponse, Send]:
+    """Start a response with these notices. Sending to it never fails, so the work goes on."""
+
+    async def discard(_: DeployEvent) -> None:
+        await asyncio.sleep(0)
+
+    try:
+        stream = await call.stream("application/json")
+    except ConnectionError:  # the client has left while the change was being stored
+        return web.StreamResponse(), discard
+
+    async def send(event: DeployEvent) -> None:
+        with suppress(ConnectionError):
+            await stream.json(event)
+
+    for notice in notices:
+        await send(DeployEvent(notice=notice))
+    return stream.response, send

@@ -1,0 +1,188 @@
+"""The `/verify` routes: the checks of `shoal deploy`, for changes without a rollout."""
+
+import asyncio
+from datetime import timedelta
+from functools import partial
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api.backend import Backend
+from manager.apps.api_views.app import service_status
+from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
+from manager.apps.commands.request_check import RequestCheck
+from manager.apps.rollout.reporting.check_events import send_check
+from manager.apps.rollout.reporting.wording import failure_of
+from manager.apps.rollout.response_check import silent_services
+from manager.apps.rollout.slow_starts import SlowStartWatch
+from manager.apps.services.alarm import Alarm
+from manager.apps.services.service_watch import (
+    blaming,
+    cause_of,
+    look_at,
+    new_watch,
+    without_paused_update,
+)
+from manager.apps.services.waiting_notices import waiting_warnings
+from manager.operations.lookup import find_service
+from manager.orchestration.tasks.readiness import readiness_of, update_state, waiting_of
+from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.deploy_checks.interfaces import Display
+from shoal.common.deploy_checks.verification import unanswered_services
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.apps import (
+    AppStatus,
+    Progress,
+    ServiceFailure,
+    Verdict,
+)
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Trouble
+from shoal.model.validate.ingress import check_ingress
+
+_LOOK_SECONDS, _REST_SECONDS = 0.5, 0.05
+
+
+def timeout_of(call: Call) -> int:
+    """Return the `timeout` parameter, as in `shoal deploy`; 0 for the defaults."""
+    if not 0 <= (seconds := call.number("timeout", 0)) <= MAX_TIMEOUT:
+        raise InvalidArgument(
+            f"timeout: must be 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="timeout"
+        )
+    return seconds
+
+
+def check_email(email: str) -> None:
+    """Refuse an address for Let's Encrypt before a change is made that cannot use it."""
+    check_ingress(IngressSpec(email=email))
+    if email and caller_is_limited():
+        raise PermissionDenied(
+            "only an admin can give the email address for certificates: leave it out"
+        )
+
+
+class VerdictHandlers:
+    """The `/verify` handlers. Each streams `DeployEvent`s, ending with a verdict."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._view = backend.operations.memory
+        self._cluster = RequestCheck(
+            backend.operations, Deployer(backend.operations, backend.clock, backend.ask_agent)
+        )
+
+    @handles(shoal_routes.APP_VERIFY)
+    async def verify_app(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        status, timeout = await self._cluster.app_status(call.parts["app"]), timeout_of(call)
+        if not status.services:
+            raise NotFound(f"app {status.name} not found")
+        summary = f"Deployed {status.name} version {status.version}"
+        verdict = Verdict(succeeded=True, changed=True, summary=summary, status=status)
+        stream = await call.stream("application/json")
+        await self._cluster.send_verified(stream.json, verdict, (), timeout)
+        return stream.response
+
+    @handles(shoal_routes.SERVICE_VERIFY)
+    async def verify_service(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        service, timeout = find_service(self._view, call.parts["id"]), timeout_of(call)
+        check = self._check_restored if call.flag("restored") else self._check_service
+        stream = await call.stream("application/json")
+        work = partial(check, service, timeout)
+        await send_check(stream.json, self._verdict_of(service), work)
+        return stream.response
+
+    def _verdict_of(self, service: Service) -> Verdict:
+        name, tasks = service.spec.name, readiness_of(self._view, service)
+        status = service_status(self._view, service, tasks, self._backend.operations.me)
+        return Verdict(
+            succeeded=True,
+            changed=True,
+            summary=f"{name} is updated",
+            status=AppStatus(name=name, services=(replace(status, name=name),)),
+        )
+
+    async def _check_service(self, service: Service, timeout: int, display: Display) -> Verdict:
+        name = service.spec.name
+        trouble = await self._await_rollout(service, timeout, display)
+        verdict = self._verdict_of(find_service(self._view, service.id))
+        if trouble:
+            display.update(Progress(kind="service", name=name, state="Error", failed=True))
+            failures: tuple[ServiceFailure, ...] = (
+                ServiceFailure(service=name, message=trouble.message),
+            )
+            summary = f"the update of {name} has failed"
+        else:
+            display.update(Progress(kind="service", name=name, state="Updated", done=True))
+            services = verdict.status.services
+            failures = await unanswered_services(self._cluster, services, display, timeout)
+            summary = f"{name} does not respond, and was not rolled back"
+        if failures:
+            return replace(verdict, succeeded=False, summary=summary, failures=failures)
+        return verdict
+
+    async def _check_restored(
+        self, service: Service, timeout: int, display: Display
+    ) -> Verdict:
+        """Judge a service whose volume was replaced, and leave the ingress as it is."""
+        name = service.spec.name
+        if trouble := await self._await_rollout(service, timeout, display, has_new_data=True):
+            failures = [failure_of(name, trouble, "")]
+        else:
+            failures = await silent_services(self._backend.operations, (service,))
+        return replace(
+            self._verdict_of(service),
+            succeeded=not failures,
+            summary=f"{name} {'does not work' if failures else 'works'} on the restored data",
+            failures=tuple(replace(failure, service=name) for failure in failures),
+        )
+
+    async def _await_rollout(
+        self, wanted: Service, timeout: int, display: Display, *, has_new_data: bool = False
+    ) -> Trouble | None:
+        """Wait for the rollout of this spec; return why it failed, if it has."""
+        view, clock = self._view, self._backend.clock
+        watch, limit = new_watch(view, wanted, clock.now()), timedelta(seconds=timeout)
+        slow_starts = SlowStartWatch(view)
+        with view.woken_by(Service, Task) as changed:
+            while True:
+                changed.clear()
+                service = find_service(view, wanted.id)
+                if service.spec_version != wanted.spec_version:
+                    if update_state(service) not in ROLLBACK_STATES:
+                        return Trouble("it was changed by another update in the meantime")
+                    return Trouble(
+                        f"{cause_of(view, service, watch).message}; it was rolled back"
+                    )
+                service = without_paused_update(service) if has_new_data else service
+                alarm = Alarm(view, clock.now())
+                waiting = waiting_of(view, service)
+                watch, tasks, is_settled = look_at(
+                    view, service, watch, alarm, limit, waiting=waiting
+                )
+                if has_new_data and tasks.completed:
+                    return blaming(view, tasks.completed[0], "exited with status 0")
+                if is_settled:
+                    for notice in warning_notices(waiting_warnings(view, service, waiting)):
+                        display.note(notice)
+                    return None
+                if watch.trouble is not None:
+                    return watch.trouble
+                if overdue := slow_starts.overdue(service, timeout, alarm.now):
+                    return Trouble(f"{overdue.message}. {overdue.outcome}")
+                count = f"{tasks.ready}/{tasks.replicas}"
+                display.update(
+                    Progress(
+                        kind="service", name=wanted.spec.name, state="Updating", detail=count
+                    )
+                )
+                await asyncio.sleep(_REST_SECONDS)
+                await wait_for_event(changed, _LOOK_SECONDS)

@@ -1,0 +1,141 @@
+"""HTTP handlers that stop, start, restart and scale apps, and run their one-off tasks."""
+
+from collections.abc import Iterable
+from datetime import timedelta
+
+from aiohttp import web
+
+from manager.api.apps.editor.settings_rollout import lasting_stream
+from manager.api.backend import Backend
+from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
+from manager.apps.commands.restart_scope import restart_scope
+from manager.apps.commands.runs import Runs
+from manager.apps.commands.start import Start
+from manager.apps.commands.stop import Stop
+from manager.apps.intents.selection import named_services
+from manager.apps.plan.container_data import restart_risks
+from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.plan.risk_confirmation import identified, unconfirmed
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.app_lifecycle import (
+    CopyRequest,
+    LifecycleRequest,
+    RunRequest,
+    ScaleRequest,
+)
+from shoal.model.api.apps import DeployEvent
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.capabilities import Capability
+
+
+class LifecycleHandlers:
+    """The handlers of `shoal.model.api.app_lifecycle`."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._operations = backend.operations
+        self._clock = backend.clock
+        self._ask = backend.ask_agent
+
+    @handles(shoal_routes.APP_STOP)
+    async def stop(self, call: Call) -> web.StreamResponse:
+        request = await call.body(LifecycleRequest)
+        selection = await self._selection(call, request)
+        risks = await self._risks(call, request)
+        work = Stop(self._operations, self._clock, *selection)
+        await require_new_managers(self._operations.memory, self._ask, Capability.APP_STOP)
+        return await _run(call, work, risks, request.confirmed)
+
+    @handles(shoal_routes.APP_START)
+    async def start(self, call: Call) -> web.StreamResponse:
+        selection = await self._selection(call, await call.body(LifecycleRequest))
+        return await _run(
+            call, Start(self._operations, self._clock, *selection, restarts=False)
+        )
+
+    @handles(shoal_routes.APP_RESTART)
+    async def restart(self, call: Call) -> web.StreamResponse:
+        request = await call.body(LifecycleRequest)
+        selection = await self._selection(call, request)
+        scope = await restart_scope(self._operations, call.parts["app"], request.services)
+        risks = await self._risks(call, request, scope.followers)
+        work = Start(self._operations, self._clock, *selection, restarts=True, scope=scope)
+        return await _run(call, work, risks, request.confirmed)
+
+    @handles(shoal_routes.APP_SCALE)
+    async def scale(self, call: Call) -> web.StreamResponse:
+        request = await call.body(ScaleRequest)
+        deployer = Deployer(self._operations, self._clock, self._ask)
+        try:
+            watch = await deployer.scale(call.parts["app"], request)
+        except UnconfirmedRisks as error:
+            response, send = await lasting_stream(call)
+            await send(DeployEvent(unconfirmed=error.risks))
+            return response
+        response, send = await lasting_stream(call)
+        await watch.run(send)
+        return response
+
+    @handles(shoal_routes.APP_RUN)
+    async def run(self, call: Call) -> web.StreamResponse:
+        request, runs = await call.body(RunRequest), self._runs(call)
+        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
+        service = await runs.create(request)
+        stream = await call.stream("application/json")
+        await runs.follow(service, stream.json)
+        return stream.response
+
+    @handles(shoal_routes.APP_COPY)
+    async def copy(self, call: Call) -> web.StreamResponse:
+        request, runs = await call.body(CopyRequest), self._runs(call)
+        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
+        service = await runs.create_for_copy(request)
+        stream = await call.stream("application/json")
+        await runs.follow(service, stream.json)
+        return stream.response
+
+    @handles(shoal_routes.APP_RUN_START)
+    async def start_run(self, call: Call) -> web.StreamResponse:
+        await self._runs(call).start(call.parts["id"])
+        return call.empty(204)
+
+    def _runs(self, call: Call) -> Runs:
+        return Runs(self._operations, self._clock, self._ask, call.parts["app"])
+
+    async def _selection(
+        self, call: Call, request: LifecycleRequest
+    ) -> tuple[str, tuple[str, ...], timedelta]:
+        timeout = patience_of(request.timeout)
+        await self._operations.barrier.wait()
+        return call.parts["app"], request.services, timeout
+
+    async def _risks(
+        self, call: Call, request: LifecycleRequest, followers: Iterable[str] = ()
+    ) -> tuple[RiskyChange, ...]:
+        """Return the risks that the request has not confirmed."""
+        view, app = self._operations.memory, call.parts["app"]
+        named = named_services(view, app, request.services).values()
+        others = filter(None, map(view.service_named, sorted(followers)))
+        found = await restart_risks(view, (*named, *others), self._ask)
+        risks = identified(self._operations.sealer, app, found)
+        return unconfirmed(view, risks, request.confirmed)
+
+
+async def _run(
+    call: Call,
+    work: Start | Stop,
+    risks: tuple[RiskyChange, ...] = (),
+    confirmed: tuple[str, ...] | None = None,
+) -> web.StreamResponse:
+    """Risks are warnings, unless the client has offered to ask its user."""
+    await work.check()
+    response, send = await lasting_stream(call)
+    if risks and confirmed is not None:
+        await send(DeployEvent(unconfirmed=risks))
+        return response
+    for notice in warning_notices(risk.message for risk in risks):
+        await send(DeployEvent(notice=notice))
+    await work.run(send)
+    return response

@@ -1,0 +1,79 @@
+"""Restoring an app that the cluster lacks: HTTP handlers over `manager.backup.definitions`."""
+
+from collections.abc import Awaitable, Callable
+
+from aiohttp import web
+from msgspec import Struct
+
+from manager.api.apps.deploys import roll_out
+from manager.api.backend import Backend
+from manager.api.backups.storages import storages_of
+from manager.api.leader_relay import relay_to_leader
+from manager.apps.commands.deployer import Deployer
+from manager.apps.plan.node_versions import require_new_nodes
+from manager.backup.definitions.restore import DefinitionRestore, volume_request
+from manager.backup.images.nodes import NodeImages
+from manager.backup.settings.schedule import check_destination
+from manager.backup.volume_restore.restore_plan import check_request
+from manager.backup.volumes.selection import check_app_name
+from manager.images.transfer import ImageTransfer
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.definition_restore import DefinitionRestoreRequest
+from shoal.model.capabilities import Capability
+from shoal.model.errors import ErrorCode, PermissionDenied
+
+
+class DefinitionRestoreHandlers:
+    """Handlers that read the storage, and so pass their requests on to the leader."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._operations = operations = backend.operations
+        self._ask = backend.ask_agent
+        self._storages = storages_of(backend)
+        self.deployer = Deployer(operations, backend.clock, self._ask)
+        self.nodes: NodeImages = ImageTransfer(backend.image_hosts, backend.agents)
+
+    @handles(shoal_routes.DEFINITION_RESTORE_PLAN)
+    async def plan(self, call: Call) -> web.StreamResponse:
+        return await self._answer(call, DefinitionRestore.plan)
+
+    @handles(shoal_routes.DEFINITION_RESTORE_VOLUMES)
+    async def restore_volumes(self, call: Call) -> web.StreamResponse:
+        return await self._answer(call, DefinitionRestore.restore_volumes)
+
+    @handles(shoal_routes.DEFINITION_RESTORE_DEPLOY)
+    async def deploy(self, call: Call) -> web.StreamResponse:
+        return await self._answer(call, DefinitionRestore.deploy)
+
+    @handles(shoal_routes.DEFINITION_RESTORE_FOLLOW)
+    async def follow(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return await roll_out(call, self.deployer.follow(call.parts["app"]), ())
+
+    async def _answer(
+        self, call: Call, step: Callable[[DefinitionRestore], Awaitable[Struct]]
+    ) -> web.StreamResponse:
+        backend, operations = self._backend, self._operations
+        app, request = call.parts["app"], await call.body(DefinitionRestoreRequest)
+        if caller_is_limited():
+            raise PermissionDenied(
+                "restoring an app's definition needs the role admin"
+            ).with_code(ErrorCode.NEEDS_ADMIN)
+        check_app_name(app)
+        check_request(volume_request(request))
+        if request.source is not None:
+            check_destination(request.source.destination, request.source.credentials)
+        await backend.read(call)
+        leader = backend.leader()
+        if leader and leader != operations.me and (node := operations.memory.node(leader)):
+            await require_new_nodes(self._ask, (node,), Capability.APP_DEFINITIONS)
+        if (relayed := await relay_to_leader(backend, call, request)) is not None:
+            return relayed
+        restore = DefinitionRestore(
+            operations, backend.clock, self.deployer, self._storages, self.nodes, app, request
+        )
+        return call.json(await step(restore))

@@ -1,0 +1,226 @@
+"""Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
+
+from collections.abc import Callable, Sequence
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api.backend import Backend
+from manager.api.backups.storages import storages_of
+from manager.api.leader_relay import relay_to_leader
+from manager.apps.plan.node_versions import require_new_nodes
+from manager.backup import restore_tests, take_over
+from manager.backup.definitions.status import definition_statuses, requesting
+from manager.backup.settings.schedule import check_destination
+from manager.backup.volume_restore import restore_plan, restore_requests, rights
+from manager.backup.volume_restore.clients import plan_clients
+from manager.backup.volumes import selection
+from manager.backup.volumes.catalog import app_backups
+from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.status import backup_status
+from manager.state.capabilities import has_capability
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited, caller_sees
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.api.volume_backups import (
+    BackupRequest,
+    BackupSource,
+    RestoreRequest,
+    RestoreTestRequest,
+    VolumeSelection,
+)
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Group
+from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
+from shoal.model.volume_backups import AppRestore, RestoredVolume
+
+
+class VolumeBackupHandlers:
+    """Handlers that store requests for the leader's controller, and read the storage."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._operations = backend.operations
+        self._memory = backend.operations.memory
+        self._now = backend.clock.now
+        self._storages = storages_of(backend)
+
+    @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
+    async def status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read_status(call)
+        view, now, app = self._memory, self._now(), call.parts.get("app", "")
+        definitions = definition_statuses(view, now, app) if self._stores_definitions() else ()
+        return call.json(replace(backup_status(view, now, app), definitions=tuple(definitions)))
+
+    def _stores_definitions(self) -> bool:
+        """Whether the leader does; a client would wait for an older one forever."""
+        leader = self._backend.leader()
+        node = self._memory.node(leader) if leader and leader != self._operations.me else None
+        return node is None or has_capability(self._memory, node, Capability.APP_DEFINITIONS)
+
+    @handles(shoal_routes.VOLUME_BACKUPS_SELECT)
+    async def select(self, call: Call) -> web.StreamResponse:
+        chosen = await call.body(VolumeSelection)
+        await self._backend.read(call)
+        selection.select_volumes(self._memory, chosen, self._now())  # refuses a bad request
+        if (relayed := await self._relay(call, chosen)) is not None:
+            return relayed
+        async with self._storages.open(None) as repositories:
+            await repositories.check_passphrase()
+        await self._write(lambda: selection.select_volumes(self._memory, chosen, self._now()))
+        return await self.status(call)
+
+    @handles(shoal_routes.VOLUME_BACKUPS_OFF)
+    async def deselect(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: selection.deselect_volumes(self._memory, self._now()))
+        return call.empty()
+
+    @handles(shoal_routes.APP_BACKUP_CREATE)
+    async def back_up(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(BackupRequest)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, app)
+        take_over.check_not_paused(self._memory)
+        await self._check_leader()
+        with_definition = request.with_definition and self._stores_definitions()
+
+        def decide() -> Group:
+            also = requesting(self._memory, app, self._now()) if with_definition else ()
+            return selection.request_backup(self._memory, app, request, self._now(), also)
+
+        await self._write(decide)
+        if with_definition:
+            await self._operations.writer.record("app", "backup", app, "definition")
+        return await self.status(call)
+
+    @handles(shoal_routes.APP_RESTORE_TEST)
+    async def test_restore(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreTestRequest)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, app)
+        await self._check_leader(Capability.RESTORE_TESTS)
+        await self._write(
+            lambda: restore_tests.request_tests(self._memory, app, request, self._now())
+        )
+        return await self.status(call)
+
+    @handles(shoal_routes.APP_BACKUP_LIST)
+    async def list_scheduled(self, call: Call) -> web.StreamResponse:
+        return await self._list(call, None)
+
+    @handles(shoal_routes.APP_BACKUP_SEARCH)
+    async def search(self, call: Call) -> web.StreamResponse:
+        source = await call.body(BackupSource)
+        check_destination(source.destination, source.credentials)
+        return await self._list(call, source)
+
+    async def _list(self, call: Call, source: BackupSource | None) -> web.StreamResponse:
+        await self._backend.read(call)
+        if (relayed := await self._relay(call, source)) is not None:
+            return relayed
+        return call.json(app_backups(await self._storages.saved(call.parts["app"], source)))
+
+    @handles(shoal_routes.APP_RESTORE_PLAN)
+    async def plan(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreRequest)
+        await self._check(call, request)
+        if (relayed := await self._relay(call, request)) is not None:
+            return relayed
+        planned = await self._plan(app, request)
+        return call.json(
+            restore_plan.describe(self._memory, app, request, planned, self._now())
+        )
+
+    @handles(shoal_routes.APP_RESTORE)
+    async def restore(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreRequest)
+        await self._check(call, request)
+        if (relayed := await self._relay(call, request)) is not None:
+            return relayed
+        planned, start = await self._plan(app, request), restore_requests.start_restore
+        return call.json(
+            await self._operations.writer.write(
+                lambda: start(self._operations, app, request, planned, self._now())
+            )
+        )
+
+    async def _check(self, call: Call, request: RestoreRequest) -> None:
+        restore_plan.check_request(request)
+        for app in filter(None, (call.parts["app"], request.from_app)):
+            selection.check_app_name(app)
+            if not caller_sees(app):
+                raise PermissionDenied(
+                    "a restore into another app needs the rights to both apps"
+                )
+        if request.source is not None:
+            if caller_is_limited():
+                raise PermissionDenied(
+                    "naming a storage needs the role admin, not deployer"
+                ).with_code(ErrorCode.NEEDS_ADMIN)
+            check_destination(request.source.destination, request.source.credentials)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, call.parts["app"])
+
+    async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
+        saved = await self._storages.saved(request.from_app or app, request.source)
+        planned = restore_plan.plan_restore(self._memory, app, request, saved)
+        nodes = NodeVolumes(self._backend.agents)
+        await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)
+        if not request.skip_backup:
+            await self._check_present_data_can_be_saved(request, planned.volumes)
+        checks, ask = self._operations.checks, self._backend.ask_agent
+        clients = await plan_clients(self._memory, app, planned.volumes, checks, ask)
+        return replace(planned, clients=clients)
+
+    async def _check_present_data_can_be_saved(
+        self, request: RestoreRequest, volumes: Sequence[RestoredVolume]
+    ) -> None:
+        """Refuse now what the storage would refuse after the services have stopped."""
+        place = self._storages.scheduled() or request.source
+        if place is None or not take_over.is_read_only(self._memory, place.destination):
+            return
+        nodes = NodeVolumes(self._backend.agents)
+        for volume in volumes:
+            if (await nodes.use(volume.node_id, volume.hostname, volume.volume)).has_files:
+                raise FailedPrecondition(
+                    f"the present data of volume {volume.name} cannot be backed up before the"
+                    f" restore: {take_over.PAUSED}. --no-backup restores anyway, and loses that"
+                    " data unless you save it with `shoal volume backup`"
+                )
+
+    @handles(shoal_routes.APP_RESTORE_STATUS)
+    async def restore_status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        restore = self._memory.keyed(AppRestore, call.parts["app"])
+        if restore is None:
+            return call.json(None)
+        check = restore_requests.check_of(self._memory, restore)
+        return call.json(restore_requests.restore_status(restore, check))
+
+    @handles(shoal_routes.APP_RESTORE_CANCEL)
+    async def cancel(self, call: Call) -> web.StreamResponse:
+        app = call.parts["app"]
+        await self._write(
+            lambda: restore_requests.cancel_restore(self._memory, app, self._now())
+        )
+        return call.empty()
+
+    @handles(shoal_routes.APP_START_EMPTY)
+    async def start_empty(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: restore_requests.start_empty(self._memory, call.parts["app"]))
+        return call.empty()
+
+    async def _relay(
+        self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
+    ) -> web.StreamResponse | None:
+        await self._check_leader()
+        return await relay_to_leader(self._backend, call, body)
+
+    async def _check_leader(self, needed: Capability = Capability.VOLUME_BACKUPS) -> None:
+        leader = self._backend.leader()
+        if leader and leader != self._operations.me and (node := self._memory.node(leader)):
+            await require_new_nodes(self._backend.ask_agent, (node,), needed)
+
+    async def _write(self, decide: Callable[[], Group]) -> None:
+        await self._operations.writer.write(lambda: (decide(), None))

@@ -1,0 +1,1 @@
+"""The cluster's routes of the Docker Engine API."""

@@ -1,0 +1,99 @@
+"""`/secrets` and `/configs`: HTTP handlers over `manager.operations.secrets_and_configs`."""
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.api.engine.json_cache import JSONCache
+from manager.api.engine.services import version_of
+from manager.api.engine.wire.envelope import Json
+from manager.api.engine.wire.secrets_and_configs import config_json, secret_json
+from manager.operations.list_filters import (
+    CONFIG_FILTERS,
+    SECRET_FILTERS,
+    list_configs,
+    list_secrets,
+)
+from manager.operations.lookup import find_config, find_secret
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
+from shoal.model.objects import Config, Secret
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+
+
+class PayloadHandlers:
+    """The handlers of secrets and configs."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        memory = backend.operations.memory
+        self._secrets = JSONCache(memory, _secret_in_list)
+        self._configs = JSONCache(memory, _config_in_list)
+
+    @handles(docker_routes.SECRET_LIST)
+    async def list_secrets(self, call: Call) -> web.StreamResponse:
+        filters = call.filters(SECRET_FILTERS)
+        view = (await self._backend.read(call)).memory
+        listed = ((secret, None) for secret in list_secrets(view, filters))
+        return await call.json_list(self._secrets.encoded(listed))
+
+    @handles(docker_routes.SECRET_INSPECT)
+    async def inspect_secret(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        return call.json(secret_json(find_secret(view, call.parts["id"])))
+
+    @handles(docker_routes.SECRET_CREATE)
+    async def create_secret(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(PayloadSpec)
+        new_id = await self._backend.operations.payloads.create_secret(spec)
+        return call.json({"ID": new_id}, 201)
+
+    @handles(docker_routes.SECRET_UPDATE)
+    async def update_secret(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(PayloadSpec)
+        payloads = self._backend.operations.payloads
+        await payloads.update_secret(call.parts["id"], spec, version_of(call))
+        return call.empty(200)
+
+    @handles(docker_routes.SECRET_REMOVE)
+    async def remove_secret(self, call: Call) -> web.StreamResponse:
+        await self._backend.operations.payloads.remove_secret(call.parts["id"])
+        return call.empty(204)
+
+    @handles(docker_routes.CONFIG_LIST)
+    async def list_configs(self, call: Call) -> web.StreamResponse:
+        filters = call.filters(CONFIG_FILTERS)
+        view = (await self._backend.read(call)).memory
+        listed = ((config, None) for config in list_configs(view, filters))
+        return await call.json_list(self._configs.encoded(listed))
+
+    @handles(docker_routes.CONFIG_INSPECT)
+    async def inspect_config(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        return call.json(config_json(find_config(view, call.parts["id"])))
+
+    @handles(docker_routes.CONFIG_CREATE)
+    async def create_config(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(PayloadSpec)
+        new_id = await self._backend.operations.payloads.create_config(spec)
+        return call.json({"ID": new_id}, 201)
+
+    @handles(docker_routes.CONFIG_UPDATE)
+    async def update_config(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(PayloadSpec)
+        payloads = self._backend.operations.payloads
+        await payloads.update_config(call.parts["id"], spec, version_of(call))
+        return call.empty(200)
+
+    @handles(docker_routes.CONFIG_REMOVE)
+    async def remove_config(self, call: Call) -> web.StreamResponse:
+        await self._backend.operations.payloads.remove_config(call.parts["id"])
+        return call.empty(204)
+
+
+def _secret_in_list(secret: Secret, _: None) -> Json:
+    return secret_json(secret)
+
+
+def _config_in_list(config: Config, _: None) -> Json:
+    return config_json(config)

@@ -1,0 +1,1 @@
+"""The routes of the ingress, its certificates, DNS records and floating IP."""

@@ -1,0 +1,86 @@
+"""Builds the API's view of an app's versions. Pure."""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from manager.apps.history.history_store import existing_history
+from manager.apps.history.releases import History
+from manager.apps.history.version_backups import kept_backups
+from manager.apps.history.version_notes import note_of
+from manager.apps.history.versions import running_rollout
+from manager.orchestration.tasks.readiness import PAUSED, update_state
+from manager.orchestration.tasks.slots import has_same_tasks
+from manager.state.view import View
+from shoal.model.api.apps import HistoryBackup, HistoryEntry
+from shoal.model.apps.versions import VersionState, short_name
+from shoal.model.defaults import image_of
+from shoal.model.objects import EPOCH
+from shoal.model.shoal_labels import flag_domains
+
+
+def history(view: View, app: str, now: datetime = EPOCH) -> list[HistoryEntry]:
+    """Return the versions, oldest first, with the backups that have not expired by `now`."""
+    found, rollout = existing_history(view, app), running_rollout(view, app)
+    held = rollout.app_version if rollout and rollout.is_held else None
+    current, releases = found.current_number, list(map(found.release, found.versions))
+    entries = []
+    for version in found.versions:
+        facts = found.facts(version)
+        behind = _keys(found, (*facts.behind, *facts.stale))
+        if version.number == (current or found.last_number):
+            behind = services_behind(view, found) or behind
+        is_partial = behind and version.state is VersionState.DEPLOYED
+        specs, note = version.services.values(), note_of(view, version)
+        entries.append(
+            HistoryEntry(
+                version=version.number,
+                created_at=version.created_at,
+                source=version.source,
+                state="held"
+                if version.number == held
+                else "partial"
+                if is_partial
+                else version.state,
+                failed=version.state is VersionState.FAILED,
+                current=version.number == current,
+                changes=version.changes,
+                images={short_name(spec): image_of(spec) for spec in specs},
+                flag_hosts={
+                    short_name(s): hosts for s in specs if (hosts := flag_domains(s.labels))
+                },
+                person=note.person if note else "",
+                commit=note.commit if note else None,
+                release=found.versions[releases.index(found.release(version))].number,
+                behind=behind,
+                backups=tuple(
+                    HistoryBackup(
+                        id=b.id, before=b.before, taken_at=b.taken_at, kept_until=b.kept_until
+                    )
+                    for b in kept_backups(view, app, now)
+                    if b.of == version.number
+                ),
+            )
+        )
+    return entries
+
+
+def services_behind(view: View, found: History) -> tuple[str, ...]:
+    """Return the keys of the services that leave the app partly updated, once nothing runs."""
+    if running_rollout(view, found.app) is not None:
+        return ()
+    halfway = (
+        service.spec.name
+        for service in view.services_of_app(found.app)
+        if update_state(service) in PAUSED
+        if any(
+            task.wanted and not has_same_tasks(task.service_spec, service.spec)
+            for task in view.tasks_of_service(service.id)
+        )
+    )
+    lag = found.lag(found.live)
+    return _keys(found, (*lag.behind, *lag.stale, *halfway))
+
+
+def _keys(found: History, names: Iterable[str]) -> tuple[str, ...]:
+    specs = (version.services.get(name) for name in names for version in found.versions)
+    return tuple(sorted({short_name(spec) for spec in specs if spec is not None}))

@@ -1,0 +1,40 @@
+"""Tells what an update of images must wait for. Pure."""
+
+from manager.apps.history.versions import running_rollout
+from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
+from manager.state.lifecycle.first_starts import has_slow_start
+from manager.state.view import View, is_stopped
+from shoal.model.rollouts import AppRollout
+from shoal.model.volume_backups import AppRestore
+
+
+def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:
+    """Return what an update would interrupt, with advice; "" if it may begin.
+
+    A user's update takes over from a rollout that waits for a slow start, which may never end.
+    """
+    rollout = running_rollout(view, app)
+    if rollout is not None and (is_scheduled or not _awaits_slow_start(view, rollout)):
+        version = f"version {rollout.app_version} of {app}"
+        if rollout.is_held:
+            return (
+                f"{version} is held as a canary or preview: run `shoal promote {app}` or"
+                f" `shoal abort {app}` first"
+            )
+        return f"{version} is still being deployed: try again when that has ended"
+    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+        return f"{app} is being restored: try again when that has ended"
+    return ""
+
+
+def _awaits_slow_start(view: View, rollout: AppRollout) -> bool:
+    names = (service.spec.name for service in view.services_of_app(rollout.app))
+    return not rollout.canary.holds and has_slow_start(view, names)
+
+
+def is_updating(view: View, app: str) -> bool:
+    """Whether tasks are being replaced, as after `docker stack deploy` or a restart."""
+    running = (
+        service for service in view.services_of_app(app) if not is_stopped(view, service)
+    )
+    return any(update_state(service) in IN_PROGRESS for service in running)

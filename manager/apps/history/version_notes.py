@@ -1,0 +1,77 @@
+"""Who made each version of an app, and from which commit. Pure."""
+
+from msgspec.structs import replace
+
+from manager.apps.history.versions import current_specs
+from manager.state.keyed_changes import edit
+from manager.state.view import View
+from shoal.model.apps.records import Commit, VersionNote
+from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, UPDATES, AppVersion
+from shoal.model.audit import Caller, CallerKind, clipped
+from shoal.model.changes import Change, Delete
+from shoal.model.defaults import image_of
+from shoal.model.objects import EPOCH
+
+
+def note_of(view: View, version: AppVersion) -> VersionNote | None:
+    """Return the version's note, unless it is of an earlier version with the same number.
+
+    A 0.2 manager leaves the notes behind when it removes an app. A version of the Engine API
+    has no fixed time until it is stored.
+    """
+    note = view.keyed(VersionNote, f"{version.app}/{version.number}")
+    if note is None or note.source != version.source:
+        return None
+    return note if note.source == ENGINE_API or note.created_at == version.created_at else None
+
+
+def noting(
+    view: View, version: AppVersion, caller: Caller, commit: Commit | None = None
+) -> tuple[Change, ...]:
+    """Return the changes that store a new version's note, and delete those of pruned ones."""
+    stored = {other.number: other for other in view.all_keyed(AppVersion, version.app)}
+    if version.source != SHOAL_DEPLOY:
+        commit = _inherited_commit(view, version, stored)
+    note = edit(
+        view,
+        VersionNote,
+        f"{version.app}/{version.number}",
+        None,
+        created_at=EPOCH if version.source == ENGINE_API else version.created_at,
+        source=version.source,
+        person=clipped(caller.name if caller.kind is CallerKind.PERSON else str(caller)),
+        commit=_clipped(commit) if commit else None,
+    )
+    if not note:
+        return ()
+    oldest = version.number - 1  # this one may be stored in the same transaction
+    pruned = (
+        Delete(old)
+        for old in view.all_keyed(VersionNote, version.app)
+        if (number := int(old.id.rpartition("/")[2])) not in stored and number < oldest
+    )
+    return (*note, *pruned)
+
+
+def _inherited_commit(
+    view: View, version: AppVersion, stored: dict[int, AppVersion]
+) -> Commit | None:
+    """Return the commit of the restored version, or of the newest one with the same images."""
+    numbers = [version.restores] if version.restores else sorted(stored, reverse=True)
+    if version.source in UPDATES:  # it keeps the commit that runs
+        version = replace(version, services=current_specs(view, version.app))
+    for earlier in filter(None, map(stored.get, numbers)):
+        if _images(earlier) == _images(version) and (note := note_of(view, earlier)):
+            return note.commit
+    return None
+
+
+def _images(version: AppVersion) -> dict[str, str]:
+    return {name: image_of(spec) for name, spec in version.services.items()}
+
+
+def _clipped(commit: Commit) -> Commit:
+    subject = next(iter(commit.message.strip().splitlines()), "")
+    return replace(
+        commit, id=clipped(commit.id), message=clipped(subject), author=clipped(commit.author)
+    )

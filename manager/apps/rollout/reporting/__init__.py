@@ -1,0 +1,1 @@
+"""What a rollout tells its client: progress, notices and the result."""

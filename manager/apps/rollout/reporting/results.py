@@ -1,0 +1,59 @@
+"""Puts the result of a rollout into a sentence. Pure."""
+
+from collections.abc import Iterable
+
+from manager.apps.history.history_store import read_history
+from manager.apps.history.releases import History
+from manager.state.data_locks import work_of
+from manager.state.view import View
+from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.formats.wording import first_names
+from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
+
+_NAMED = 5
+
+
+def stopped(app: str, reason: str) -> RolloutResult:
+    """Return the result of a rollout that could not go on."""
+    return RolloutResult(succeeded=False, summary=f"the deploy of {app} has stopped: {reason}")
+
+
+def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutResult:
+    """Return the result once all services are done; `view` has the version's final state."""
+    app, steps = rollout.app, rollout.services.values()
+    history = read_history(view, app)
+    number = history.current_number
+    if failed := [step.key for step in steps if step.now.failure is not None]:
+        summary = f"deployment of {app} failed: {first_names(failed, _NAMED)} failed"
+        summary += _skipped(steps)
+        work = work_of(view, rollout)  # after a swap, a plain rollback is no way back
+        summary += (
+            "; its data was replaced" if work and work.job else _way_back(history, rollout)
+        )
+        return RolloutResult(succeeded=False, summary=summary)
+    number = number or version.number
+    if rollout.changed:
+        summary = f"Deployed {app} version {number}"
+        summary += f" (rollback to version {version.restores})" if version.restores else ""
+    elif rollout.starts and not rollout.services.keys().isdisjoint(rollout.stopped):
+        summary = f"Started {app}, which is at version {number}"
+    else:
+        summary = f"No changes: {app} is at version {number}"
+    return RolloutResult(succeeded=True, summary=summary)
+
+
+def _skipped(steps: Iterable[StoredStep]) -> str:
+    names = [s.key for s in steps if s.now.phase is Phase.FAILED and s.now.failure is None]
+    return f"; not deployed because of that: {first_names(names, _NAMED)}" if names else ""
+
+
+def _way_back(history: History, rollout: AppRollout) -> str:
+    current, good = history.current, history.worked()
+    is_partly = any(history.lag(history.live))
+    partly = "; the app is partly updated" if is_partly else ""
+    if current is not None and current.state is VersionState.DEPLOYED:
+        return partly or f"; the app is at version {current.number}"
+    if good and not rollout.is_of_settings:  # a rollback would keep the values that run
+        command = f"shoal rollback {rollout.app} {good[-1].number}"
+        return f"{partly}; `{command}` undoes the whole deploy"
+    return partly

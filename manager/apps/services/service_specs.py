@@ -1,0 +1,211 @@
+"""Completes a project's service spec with values from the cluster. Pure."""
+
+from collections.abc import Iterable, Mapping
+from shlex import quote
+
+from msgspec.structs import replace
+
+from manager.operations.lookup import visible_networks, visible_payloads
+from manager.operations.service_checks.service_networks import resolve_networks
+from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.tasks.slots import compare_specs
+from manager.state.replicas import effective_replicas
+from manager.state.view import View
+from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
+from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
+from shoal.model.defaults import (
+    Mode,
+    host_ports,
+    is_job,
+    is_on_host_network,
+    mode_of,
+    replicas_of,
+    restart_rule,
+    update_rule,
+)
+from shoal.model.endpoint_options import has_fixed_address
+from shoal.model.errors import InvalidArgument
+from shoal.model.objects import Service
+from shoal.model.run_options import run_options
+from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
+from shoal.model.spec.network import PREDEFINED_IDS
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
+from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
+from shoal.model.volumes.local_volumes import local_volumes
+
+
+def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
+    """Return the spec as it would be stored. An unset replica count keeps its value."""
+    if has_open_replicas(spec):
+        spec = _with_kept_replicas(view, spec, present)
+    return resolve_networks(view, _with_ids(view, canonical_service(spec)))
+
+
+def _with_kept_replicas(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
+    """Fill in the replica count. A user's `scale` holds until `x-shoal-scale` changes."""
+    settings = scale_settings(spec)
+    if present is None or mode_of(present.spec) is not Mode.REPLICATED:
+        return with_replicas(spec, settings.awake(1)) if settings else spec
+    stored, is_autoscaled = replicas_of(present.spec), active_scale_settings(present.spec)
+    if settings is None:
+        kept = max(effective_replicas(view, present), 1) if is_autoscaled else stored
+        return with_replicas(spec, kept)
+    if not is_autoscaled and settings == scale_settings(present.spec):
+        return scaled_by_hand(spec, stored)
+    return with_replicas(spec, settings.awake(stored))
+
+
+def has_open_replicas(spec: ServiceSpec) -> bool:
+    """Whether a replicated service's spec leaves the replica count unset."""
+    replicated = spec.mode.replicated
+    return mode_of(spec) is Mode.REPLICATED and (
+        replicated is None or replicated.replicas is None
+    )
+
+
+def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Resolve references by exact name: `db` must not match an ID prefix."""
+    template = spec.task_template
+    ids: dict[str, str] = {network.name: network.id for network in visible_networks(view)}
+    ids |= PREDEFINED_IDS | {network_id: network_id for network_id in PREDEFINED_IDS.values()}
+    networks = tuple(
+        replace(attachment, target=_id(ids, "network", attachment.target))
+        for attachment in template.networks
+    )
+    container = template.container_spec
+    if container is not None and container.secrets:
+        ids = {secret.name: secret.id for secret in visible_payloads(view.secrets())}
+        secrets = tuple(
+            replace(
+                secret, secret_id=secret.secret_id or _id(ids, "secret", secret.secret_name)
+            )
+            for secret in container.secrets
+        )
+        container = replace(container, secrets=secrets)
+    if container is not None and container.configs:
+        ids = {config.name: config.id for config in visible_payloads(view.configs())}
+        configs = tuple(
+            replace(
+                config, config_id=config.config_id or _id(ids, "config", config.config_name)
+            )
+            for config in container.configs
+        )
+        container = replace(container, configs=configs)
+    template = replace(template, networks=networks, container_spec=container)
+    return replace(spec, task_template=template)
+
+
+def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
+    if name not in ids:
+        command = f"docker {kind} create"
+        if kind == "network":
+            command += f" -d overlay --attachable {quote(name)}"
+        raise InvalidArgument(f"the cluster has no {kind} {name}; create it with `{command}`")
+    return ids[name]
+
+
+def with_network_names(spec: ServiceSpec, names: Mapping[str, str]) -> ServiceSpec:
+    """Return a stored spec with network IDs replaced by names."""
+    networks = tuple(
+        replace(attachment, target=names.get(attachment.target, attachment.target))
+        for attachment in spec.task_template.networks
+    )
+    return replace(spec, task_template=replace(spec.task_template, networks=networks))
+
+
+def named(view: View, specs: Iterable[ServiceSpec]) -> list[ServiceSpec]:
+    """Return stored specs with network IDs replaced by names."""
+    names: dict[str, str] = {identity: name for name, identity in PREDEFINED_IDS.items()}
+    names |= {network.id: network.name for network in view.networks()}
+    return [with_network_names(spec, names) for spec in specs]
+
+
+def without_platforms(spec: ServiceSpec) -> ServiceSpec:
+    """Drop the platforms that a client copied from the image, which may change."""
+    template = spec.task_template
+    placement = template.placement and replace(template.placement, platforms=())
+    return replace(spec, task_template=replace(template, placement=placement))
+
+
+def with_force_update(spec: ServiceSpec, count: int) -> ServiceSpec:
+    """Return the spec with a new `force_update` counter, which replaces all tasks."""
+    return replace(spec, task_template=replace(spec.task_template, force_update=count))
+
+
+def with_shared_volumes(spec: ServiceSpec) -> ServiceSpec:
+    """Make replicas share their volumes by default, as with Docker Compose."""
+    if not local_volumes(spec):
+        return spec
+    return replace(spec, labels={SHARE_VOLUMES: "true", **spec.labels})
+
+
+def with_update_defaults(
+    view: View, spec: ServiceSpec, present: Service | None, *, is_member: bool = False
+) -> ServiceSpec:
+    """Default to zero-downtime updates with automatic rollback on failure.
+
+    Two tasks of a cluster's member would have one identity, so it stops first. A member from
+    before 0.4 keeps its order for as long as it keeps its tasks.
+    """
+    if is_job(spec) or spec.update_config is not None:
+        return spec
+    order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST
+    if is_member and not is_on(spec.labels, OVERLAP) and not _stays_start_first(spec, present):
+        order = UpdateOrder.STOP_FIRST
+    update = default_update_config(order, FailureAction.ROLLBACK)
+    if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
+        # The updater treats every early exit as a failure, even that of a one-off command.
+        one_off = default_update_config(order, FailureAction.CONTINUE)
+        is_new = present.spec.task_template != spec.task_template
+        if present.spec.update_config == one_off or (
+            is_new and readiness_of(view, present).completed
+        ):
+            update = one_off
+    rollback = spec.rollback_config or default_update_config(order, FailureAction.PAUSE)
+    return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateConfig:
+    """Return the config that `shoal deploy` stores for a service without one."""
+    return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
+
+
+def _stays_start_first(spec: ServiceSpec, present: Service | None) -> bool:
+    if present is None or update_rule(present.spec).order is UpdateOrder.STOP_FIRST:
+        return False
+    return compare_specs(present.spec, spec)[0]
+
+
+def keeping_one_off(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Let an earlier spec exit during its update, if the service has turned out to run once."""
+    if spec.update_config is None or restart_rule(spec).condition is RestartCondition.ANY:
+        return spec
+    one_off = replace(spec.update_config, failure_action=FailureAction.CONTINUE.value)
+    return replace(spec, update_config=one_off) if present.update_config == one_off else spec
+
+
+def as_one_off(spec: ServiceSpec) -> ServiceSpec:
+    """Let a service exit during its update, unless it has an `update_config` of its own."""
+    order = update_rule(spec).order
+    is_default = spec.update_config == default_update_config(order, FailureAction.ROLLBACK)
+    if not is_default or restart_rule(spec).condition is RestartCondition.ANY:
+        return spec
+    return replace(spec, update_config=default_update_config(order, FailureAction.CONTINUE))
+
+
+def can_overlap(spec: ServiceSpec) -> bool:
+    """Whether an old and a new task can run at once: they share no files, ports or devices."""
+    template = spec.task_template
+    mounts = template.container_spec.mounts if template.container_spec is not None else ()
+    reserved = template.resources.reservations if template.resources is not None else None
+    writes = any(mount.source and not mount.read_only for mount in mounts)
+    return not (
+        (writes and not is_on(spec.labels, OVERLAP))
+        or any(port.published_port for port in host_ports(spec))
+        or "device" in run_options(spec.labels)
+        or is_on_host_network(template)
+        or has_fixed_address(spec)
+        or (template.placement is not None and template.placement.max_replicas)
+        or (reserved is not None and reserved.generic_resources)
+    )

@@ -1,0 +1,1 @@
+"""Operations on the ingress, its certificates, DNS zones and floating IP."""

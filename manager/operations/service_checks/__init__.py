@@ -1,0 +1,1 @@
+"""Completes and checks a service's spec before it is stored. Pure."""
