@@ -9,7 +9,7 @@ from functools import partial
 import msgspec
 
 from agent.api.listeners.managers_api import ManagersApi
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.cluster.hung_manager import watch_manager
 from agent.disk.damage_review import DamageReview
 from agent.disk.disk_watch import DiskWatch

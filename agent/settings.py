@@ -15,12 +15,12 @@ from agent.disk.state_files import replace
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import EngineSettings
 from agent.engine.limits import Machine
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.endpoints import RegistrySettings
-from agent.images.settings import ImageSettings
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
-from agent.runtime.oci.apparmor import set_up_apparmor
-from agent.runtime.oci.capabilities import from_mask
+from agent.runtime.oci.spec.apparmor import set_up_apparmor
+from agent.runtime.oci.spec.capabilities import from_mask
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.vital_files import parse_engine_id
 from shoal.common.host import oci_runtimes

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from agent.cluster.cluster_agent_factory import ClusterAgentFactory
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
+from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.running_node_factory import ClusterAgentFactory
 from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_at_shutdown, spare_seconds
 from agent.floating_ip.task_controller import await_handover

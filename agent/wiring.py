@@ -9,32 +9,33 @@ from functools import partial
 import msgspec
 import structlog
 
-from agent.api import app, host_usage
+from agent.api import app
 from agent.api.build.routes import Builds
+from agent.api.checks.floating_ip import FloatingIPHandlers
+from agent.api.checks.host_firewalls import HostFirewallHandlers
 from agent.api.cluster import ClusterGateway
-from agent.api.floating_ip import FloatingIPHandlers
-from agent.api.host_firewalls import HostFirewallHandlers
 from agent.api.images.name_checks import ManagerAdmission
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
 from agent.api.listeners.unix_sockets import ListeningSockets
 from agent.api.machine import MachineHandlers
 from agent.api.mesh import MeshHandlers
-from agent.api.observability import observe_host
+from agent.api.monitoring import host_usage
+from agent.api.monitoring.observability import observe_host
 from agent.api.quorum import QuorumHandlers
 from agent.api.restore import RestoreHandlers
 from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.backups.leftovers import remove_leftovers
-from agent.cluster.cluster_agent_factory import ClusterAgentFactory, NodeHost
 from agent.cluster.current_node import CurrentNode
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.join_and_leave import JoinAndLeave
-from agent.cluster.machine_reboot import find_obstacle, reboot_machine
+from agent.cluster.machine.reboot import find_obstacle, reboot_machine
 from agent.cluster.manager_contacts import ManagerContacts
 from agent.cluster.network_endpoints import HostNetworkEndpoints
+from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.running_node_factory import ClusterAgentFactory, NodeHost
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
 from agent.engine.engine import Engine, EngineLinks, EngineSettings
@@ -49,8 +50,8 @@ from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDes
 from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
 from agent.runtime.oci import cgroups
-from agent.runtime.oci.apparmor import is_apparmor_enabled
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.runtime.oci.spec.apparmor import is_apparmor_enabled
 from agent.self_test.leftovers import remove_test_objects
 from agent.settings import (
     engine_settings,
@@ -211,8 +212,8 @@ def _node_handlers(
 
 
 async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...]:
-    await import_in_thread("agent.api.volume_copies")
-    from agent.api.volume_copies import VolumeCopyHandlers
+    await import_in_thread("agent.api.volumes.copies")
+    from agent.api.volumes.copies import VolumeCopyHandlers
 
     return (VolumeCopyHandlers(replication.peer),)
 

@@ -62,7 +62,7 @@ LOOPS = {
     "plugin mounts": "PluginVolumeMounts._keep_alive",
 }
 NEED_A_PLUGIN = {"plugin mounts"}
-"""`tests/unit/agent/engine/test_background_tasks.py` lets these fail."""
+"""`tests/unit/agent/engine/lifecycle/test_background_tasks.py` lets these fail."""
 
 NO_LOOPS = {
     "heartbeats.<locals>.send": "it ends with its request",

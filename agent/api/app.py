@@ -3,24 +3,27 @@
 from functools import partial
 
 from agent.api import cluster
-from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build.cache import BuildCacheHandlers
 from agent.api.build.routes import Builds
-from agent.api.canary_probe import CanaryProbeHandlers
+from agent.api.checks.canary_probe import CanaryProbeHandlers
+from agent.api.checks.data_check import DataCheckHandlers
+from agent.api.checks.hidden_files import HiddenFileHandlers
+from agent.api.checks.host_addresses import HostAddressHandlers
+from agent.api.checks.host_paths import HostPathHandlers
+from agent.api.checks.start_check import StartCheckHandlers
 from agent.api.cluster import ClusterGateway
-from agent.api.container_files import ArchiveHandlers
-from agent.api.containers import ContainerHandlers
-from agent.api.data_check import DataCheckHandlers
+from agent.api.containers.attach_exec_logs import StreamHandlers
+from agent.api.containers.files import ArchiveHandlers
+from agent.api.containers.handlers import ContainerHandlers
+from agent.api.containers.port_forward import ForwardHandlers
+from agent.api.containers.remote_containers import ContainerRouter
 from agent.api.events import EventHandlers
-from agent.api.hidden_files import HiddenFileHandlers
-from agent.api.host_addresses import HostAddressHandlers
-from agent.api.host_paths import HostPathHandlers
-from agent.api.host_usage import HealthTrialHandlers
 from agent.api.images.commit_and_import import NewImageHandlers
 from agent.api.images.handlers import ImageHandlers
 from agent.api.images.pull_and_push import RegistryHandlers
 from agent.api.images.sharing import ImageSharingHandlers
 from agent.api.images.tag_lookups import TagHandlers
+from agent.api.monitoring.host_usage import HealthTrialHandlers
 from agent.api.networks.cluster_networks import ClusterNetworks
 from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.networks.handlers import NetworkHandlers
@@ -28,16 +31,13 @@ from agent.api.networks.local_networks import LocalNetworks
 from agent.api.not_implemented import NotImplementedHandlers
 from agent.api.packages import PackageHandlers
 from agent.api.plugin_handlers import PluginHandlers
-from agent.api.port_forward import ForwardHandlers
 from agent.api.release import ReleaseHandlers
-from agent.api.remote_containers import ContainerRouter
-from agent.api.shares import ShareHandlers
-from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
-from agent.api.volume_archives import VolumeArchiveHandlers
-from agent.api.volumes import VolumeHandlers
+from agent.api.volumes.archives import VolumeArchiveHandlers
+from agent.api.volumes.handlers import VolumeHandlers
+from agent.api.volumes.shares import ShareHandlers
 from agent.backups.files.tunnels import RepositoryTunnels
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.engine.engine import Engine
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.new_image import ImageMaker
@@ -107,8 +107,8 @@ def build(
 async def _load_jobs(
     engine: Engine, images: ImageStore, gateway: ClusterGateway, tunnels: RepositoryTunnels
 ) -> tuple[object, ...]:
-    await import_in_thread("agent.api.volume_jobs")
-    from agent.api.volume_jobs import VolumeJobHandlers
+    await import_in_thread("agent.api.volumes.backup_jobs")
+    from agent.api.volumes.backup_jobs import VolumeJobHandlers
     from agent.backups.jobs import VolumeJobs
 
     return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)
@@ -122,8 +122,8 @@ async def _load_git_jobs(engine: Engine, clock: Clock) -> tuple[object, ...]:
 
 
 async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:
-    await import_in_thread("agent.api.traffic")
-    from agent.api.traffic import TrafficHandlers
+    await import_in_thread("agent.api.monitoring.traffic")
+    from agent.api.monitoring.traffic import TrafficHandlers
     from agent.metrics.traffic_meter import TrafficMeter
 
     meter = TrafficMeter(
@@ -144,7 +144,7 @@ async def _load_review_files(
 async def _load_self_test(
     engine: Engine, images: ImageStore, clock: Clock
 ) -> tuple[object, ...]:
-    await import_in_thread("agent.api.self_test")
-    from agent.api.self_test import SelfTestHandlers
+    await import_in_thread("agent.api.checks.self_test")
+    from agent.api.checks.self_test import SelfTestHandlers
 
     return (SelfTestHandlers(engine, images, clock),)

@@ -18,9 +18,9 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinRequest
-from agent.cluster.membership import NodeMembership
+from agent.cluster.node_facts import NodeMembership
+from agent.cluster.tasks.image_fetching import NodeImages
 from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call

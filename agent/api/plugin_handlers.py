@@ -10,9 +10,9 @@ from msgspec import Struct
 from agent.api.images.pull_and_push import parse_auth
 from agent.api.progress import ProgressStream
 from agent.engine.managed_plugins import ManagedPluginsOwner
-from agent.images.downloads import OnProgress
 from agent.images.image import Progress
 from agent.images.progress import run_with_progress
+from agent.images.pull.downloads import OnProgress
 from agent.plugins.managed import copies
 from agent.plugins.managed.config import privileges_of
 from agent.plugins.managed.lifecycle import ManagedPlugins

@@ -5,8 +5,8 @@ import asyncio
 from aiohttp import web
 
 from agent.api.cluster import ClusterGateway
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.manager_contacts import ManagerContacts
+from agent.cluster.node_lifecycle import HostCluster
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers

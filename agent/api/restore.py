@@ -6,11 +6,11 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.join_and_leave import JoinAndLeave
-from agent.cluster.journal import Journal
-from agent.engine import task_volumes
+from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.tasks.task_journal import Journal
 from agent.engine.engine import Engine
+from agent.engine.tasks import task_volumes
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers

@@ -15,15 +15,15 @@ from aiohttp import web
 from agent.api.build.cache import cache_row
 from agent.api.cluster import ClusterGateway
 from agent.api.images import listing
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.engine.container_inspect import format_time
+from agent.build.builder.cache.mounts import CacheMounts
 from agent.engine.engine import Engine
+from agent.engine.queries.container_inspect import format_time
 from agent.images.registry.endpoints import LOOPBACK, RegistrySettings
 from agent.images.store import ImageStore
 from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.runtime.oci import cdi
-from agent.runtime.oci.apparmor import AppArmor
+from agent.runtime.oci.spec.apparmor import AppArmor
 from agent.volumes.records import ReplicatedVolume, Volume
 from shoal import __version__
 from shoal.common.clock import Clock

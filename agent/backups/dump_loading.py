@@ -21,7 +21,7 @@ from agent.backups.scripts import (
 from agent.backups.temporary_service import SERVER_WAIT_SECONDS, TemporaryService
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.task_images import ImagePuller
+from agent.engine.tasks.task_images import ImagePuller
 from agent.images.store import ImageStore
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty

@@ -18,7 +18,7 @@ from agent.backups.upgrade.conversion import Conversion
 from agent.backups.upgrade.files import check_upgradable
 from agent.backups.upgrade.swap import Swap
 from agent.engine.engine import Engine
-from agent.engine.task_images import ImagePuller
+from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import (
     Replace,
     plain_volume,

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from agent.engine.task_to_container import container_of
+from agent.engine.tasks.task_to_container import container_of
 from agent.volumes.seeding.record import Seed
 from shoal.model.container import ContainerCreate, LogConfig, Mount, VolumeOptions
 from shoal.model.run_options import NETWORK, PUBLISH, SERVICE_MODE

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.lifecycle_checks import check_running
+from agent.engine.lifecycle.checks import check_running
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import ClusterError, Conflict, NotFound
 

@@ -28,9 +28,9 @@ from agent.backups.temporary_service import (
     TemporaryService,
     host_files_of,
 )
-from agent.engine.container_create import config_of_image
+from agent.engine.creation.container_create import config_of_image
 from agent.engine.engine import Engine
-from agent.engine.task_images import ImagePuller
+from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
 from shoal.common.backup.restic import Restic, ResticError

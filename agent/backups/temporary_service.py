@@ -30,15 +30,15 @@ from agent.backups.scripts import (
 )
 from agent.backups.server_start import Delay, starts_server
 from agent.disk.secrets_and_configs import SecretsAndConfigs
-from agent.engine import image_defaults
 from agent.engine.container import Container
-from agent.engine.container_create import Extras, config_of, config_of_image
-from agent.engine.controller import mount_of_file
+from agent.engine.creation import image_defaults
+from agent.engine.creation.container_create import Extras, config_of, config_of_image
 from agent.engine.engine import Engine
 from agent.engine.records import MountPoint
-from agent.engine.task_images import ImagePuller, TaskImages
-from agent.engine.task_seeds import TaskSeeds
-from agent.engine.task_to_container import with_own_sockets
+from agent.engine.tasks.controller import mount_of_file
+from agent.engine.tasks.task_images import ImagePuller, TaskImages
+from agent.engine.tasks.task_seeds import TaskSeeds
+from agent.engine.tasks.task_to_container import with_own_sockets
 from agent.images.store import ImageStore
 from agent.logs.query import LogQuery
 from agent.task_delays import mount_deadline

@@ -5,9 +5,9 @@
 
 import asyncio
 
-from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.image_fetching import NodeImages
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
+from agent.cluster.running_node import ClusterAgent
+from agent.cluster.tasks.image_fetching import NodeImages
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments
 from shoal.model.errors import NotFound, Unavailable

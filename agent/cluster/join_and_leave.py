@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.leave_calls import leave_managers
 from agent.cluster.local_manager import check_force_new_cluster, check_restore_in_place
 from agent.cluster.mesh_entry import entered_mesh
+from agent.cluster.node_lifecycle import HostCluster
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
 from shoal.common.cluster.join_client import Joined, JoiningHost, MeshRequired, has_mesh, join

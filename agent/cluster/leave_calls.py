@@ -4,8 +4,8 @@ import asyncio
 
 import structlog
 
-from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.manager_calls import ask_in_turn
+from agent.cluster.running_node import ClusterAgent
 from proto import dispatcher_pb2, dispatcher_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.pki.identity import CurrentIdentity, Identity

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from agent.cluster.membership import NodeMembership
+from agent.cluster.node_facts import NodeMembership
 from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_headers

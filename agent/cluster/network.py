@@ -1,6 +1,6 @@
 """Translates assignments for the host's network: mesh, cluster networks and published ports.
 
-Implements `agent.cluster.worker.ClusterNetwork` with `agent.network.host_network.HostNetwork`.
+Implements `agent.cluster.tasks.worker.ClusterNetwork` with `agent.network.host_network.HostNetwork`.
 """
 
 from typing import cast

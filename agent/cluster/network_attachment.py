@@ -1,7 +1,7 @@
 """Requests an endpoint on a cluster network from a manager, for a standalone container.
 
 Requests are idempotent per container and network, so retrying after a restart or a lost
-response is safe. The addresses arrive with the next assignments; `agent.cluster.host_cluster`
+response is safe. The addresses arrive with the next assignments; `agent.cluster.node_lifecycle`
 waits for them.
 """
 

@@ -1,6 +1,6 @@
 """Acquires and releases cluster network addresses for standalone containers.
 
-Implements the engine's interface for that with `agent.cluster.host_cluster`. In the
+Implements the engine's interface for that with `agent.cluster.node_lifecycle`. In the
 background it releases endpoints whose containers no longer exist.
 """
 

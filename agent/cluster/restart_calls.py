@@ -4,8 +4,8 @@ import asyncio
 
 import structlog
 
-from agent.cluster.host_cluster import HostCluster
 from agent.cluster.manager_calls import ask_in_turn
+from agent.cluster.node_lifecycle import HostCluster
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
 from shoal.model.errors import ClusterError
 from shoal.model.restarts import ANNOUNCE_SECONDS

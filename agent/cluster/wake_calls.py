@@ -1,7 +1,7 @@
 """Asks a manager to wake a service for which this node's Traefik holds a request."""
 
-from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.manager_calls import ask_in_turn
+from agent.cluster.running_node import ClusterAgent
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.ids import ServiceID

@@ -15,29 +15,31 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from agent.engine import hosts_and_resolv_conf, shared_namespaces
+from agent.engine import shared_namespaces
 from agent.engine.container import Container
 from agent.engine.limits import Machine, without_unsupported
-from agent.engine.log_settings import is_kept
+from agent.engine.logging.settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
 from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
+from agent.engine.networks import hosts_and_resolv_conf
 from agent.engine.networks.links import Links
 from agent.engine.records import Record
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.store import ImageStore
 from agent.network.desired_state import Endpoint
-from agent.runtime.oci import cdi, resources, rootfs
-from agent.runtime.oci.bundle import oci_config
-from agent.runtime.oci.capabilities import capabilities
+from agent.runtime.oci import cdi, rootfs
 from agent.runtime.oci.host_limits import check_ulimits
 from agent.runtime.oci.init_layer import with_init_layer
-from agent.runtime.oci.mounts import TMPFS_DEFAULTS
-from agent.runtime.oci.process_spec import ExecRequest, exec_process
-from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, ResolvedMount
-from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_profile
-from agent.runtime.oci.security import security
+from agent.runtime.oci.spec import resources
+from agent.runtime.oci.spec.bundle import oci_config
+from agent.runtime.oci.spec.capabilities import capabilities
+from agent.runtime.oci.spec.mounts import TMPFS_DEFAULTS
+from agent.runtime.oci.spec.process_spec import ExecRequest, exec_process
+from agent.runtime.oci.spec.request import ContainerRequest, ResolvedDevice, ResolvedMount
+from agent.runtime.oci.spec.seccomp import compile_profile, default_profile, parse_profile
+from agent.runtime.oci.spec.security import security
 from agent.runtime.runtime import Bundle
 from agent.volumes import image_content
 from shoal.common.aio.uninterrupted import uninterrupted

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from agent.engine import image_defaults
 from agent.engine.container import Container
+from agent.engine.creation import image_defaults
 from agent.engine.engine import Engine
 from agent.images.image import Image
 from agent.images.new_image import Draft, ImageMaker

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from agent.engine import restart_policy
-from agent.runtime.oci.resources import DEFAULT_PERIOD, resources
+from agent.runtime.oci.spec.resources import DEFAULT_PERIOD, resources
 from shoal.model.container import EngineJSON, HostConfig, RestartPolicy
 from shoal.model.errors import Conflict
 

@@ -20,50 +20,44 @@ import structlog
 
 from agent.disk.state_files import StateFiles
 from agent.disk.tree_sizes import TreeSizes
-from agent.engine import (
-    container_prune,
-    container_remove,
-    container_update,
-    monitor_files,
-    names,
-    stats_and_top,
-    task_containers,
-)
-from agent.engine.adoption import Adoption
-from agent.engine.background_tasks import BackgroundTasks
+from agent.engine import container_update, monitor_files, names, task_containers
 from agent.engine.bundle_preparation import BundlePreparer, HostFeatures
 from agent.engine.container import Container, Directories
-from agent.engine.container_create import USUAL_EXTRAS, ContainerCreator, Extras
 from agent.engine.container_index import Registry
-from agent.engine.container_queries import ContainerQueries
-from agent.engine.container_remove import ContainerRemover
-from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
+from agent.engine.creation.container_create import USUAL_EXTRAS, ContainerCreator, Extras
+from agent.engine.creation.dockerenv import DockerenvChoice
 from agent.engine.damaged_records import keep_lost_volumes, load_containers
-from agent.engine.data_watch import DataWatch
-from agent.engine.dockerenv import DockerenvChoice
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
+from agent.engine.files.data_watch import DataWatch
 from agent.engine.interfaces import ClusterEndpoints, LocalDNS
-from agent.engine.lifecycle import Lifecycle
+from agent.engine.lifecycle import container_prune, container_remove
+from agent.engine.lifecycle.adoption import Adoption
+from agent.engine.lifecycle.background_tasks import BackgroundTasks
+from agent.engine.lifecycle.commands import Lifecycle
+from agent.engine.lifecycle.container_remove import ContainerRemover
+from agent.engine.lifecycle.container_start import ContainerStarter
+from agent.engine.lifecycle.retries import PROBLEM_PREFIX, Retries
+from agent.engine.lifecycle.run_resources import RunResources, resource_table
 from agent.engine.limits import check_limits, without_unsupported
-from agent.engine.local_networks import HostNetworks
-from agent.engine.log_forwarding import LogForwarding
+from agent.engine.logging.forwarding import LogForwarding
 from agent.engine.managed_plugins import ManagedPluginsOwner
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.mounts.mount_points import MountPoints
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
-from agent.engine.network_endpoints import NetworkEndpoints
+from agent.engine.networks.endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
+from agent.engine.networks.local_networks import HostNetworks
 from agent.engine.path_users import PathUsers
+from agent.engine.queries import stats_and_top
+from agent.engine.queries.container_queries import ContainerQueries
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
 from agent.engine.restart_counts import RestartCounts
-from agent.engine.retries import PROBLEM_PREFIX, Retries
-from agent.engine.run_resources import RunResources, resource_table
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
 from agent.images.platforms import fits, parse_platform

@@ -18,7 +18,7 @@ from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
 from agent.engine.events import EventBus
 from agent.loops import HOST_ERRORS
-from agent.runtime.oci.process_spec import ExecRequest
+from agent.runtime.oci.spec.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.background import TaskOwner

@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from agent.runtime.oci import resources
-from agent.runtime.oci.apparmor import AppArmor
+from agent.runtime.oci.spec import resources
+from agent.runtime.oci.spec.apparmor import AppArmor
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 

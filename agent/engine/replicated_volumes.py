@@ -13,8 +13,8 @@ from typing import Concatenate, ParamSpec, TypeVar
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
-from agent.engine.lifecycle import Lifecycle
-from agent.engine.run_resources import RELEASE_SECONDS
+from agent.engine.lifecycle.commands import Lifecycle
+from agent.engine.lifecycle.run_resources import RELEASE_SECONDS
 from agent.task_delays import cancelled_at_stop, report_delay
 from agent.volumes import conversions
 from agent.volumes.local_driver import STAGING, Volumes

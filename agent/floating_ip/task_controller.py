@@ -12,7 +12,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from agent.engine.controller import EngineControllers
+from agent.engine.tasks.controller import EngineControllers
 from agent.floating_ip.peer_updater import TICK_SECONDS, PeerUpdater
 from agent.floating_ip.program import is_outdated, prepare_container
 from agent.floating_ip.state import FloatingHost, State
@@ -61,7 +61,7 @@ async def await_handover(host: FloatingHost) -> None:
 class KeepalivedControllers(msgspec.Struct, frozen=True, kw_only=True):
     """Provides controllers for keepalived's tasks, and delegates other tasks to `others`.
 
-    Implements `agent.cluster.worker.Controllers`. `lock` guards the host's files and address.
+    Implements `agent.cluster.tasks.worker.Controllers`. `lock` guards the host's files and address.
     """
 
     host: FloatingHost

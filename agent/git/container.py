@@ -17,9 +17,9 @@ import shoal
 from agent.engine.limits import without_unsupported
 from agent.git.leftovers import JobPlace
 from agent.ingress.host_mounts import library_mounts
-from agent.runtime.oci.bundle import oci_config
-from agent.runtime.oci.request import ContainerRequest, ResolvedMount, User
-from agent.runtime.oci.seccomp import compile_profile, default_profile
+from agent.runtime.oci.spec.bundle import oci_config
+from agent.runtime.oci.spec.request import ContainerRequest, ResolvedMount, User
+from agent.runtime.oci.spec.seccomp import compile_profile, default_profile
 from shoal.common.linux.background_work import KILLED_FIRST
 from shoal.common.linux.programs import NOBODY
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE

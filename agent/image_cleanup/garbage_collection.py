@@ -15,8 +15,8 @@ from pathlib import Path
 
 import structlog
 
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.cache_pruning import PruneRules
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.pruning import PruneRules
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image, parse_rfc3339
 from agent.images.store import ImageStore

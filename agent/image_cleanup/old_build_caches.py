@@ -9,8 +9,8 @@ from datetime import timedelta
 
 import structlog
 
-from agent.build.builder.cache_pruning import PruneRules
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.pruning import PruneRules
+from agent.build.builder.cache.usage import BuildCacheUsage
 from shoal.common.clock import monotonic
 
 _log = structlog.get_logger(__name__)

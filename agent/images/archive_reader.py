@@ -46,7 +46,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
         parent: id of the parent image, if known.
         is_step: it was created by a build step.
         is_cache: it is an intermediate build image, not a build's final result.
-        owner: see `agent.images.catalog.owner_after`.
+        owner: see `agent.images.on_disk.catalog.owner_after`.
     """
 
     manifest_digest: str

@@ -12,9 +12,9 @@ from pathlib import Path
 import msgspec
 
 from agent.images import manifest as documents
-from agent.images.catalog import Catalog, ImageRecord, familiar
 from agent.images.image import unix_seconds
 from agent.images.manifest import Descriptor, Manifest, blob_path
+from agent.images.on_disk.catalog import Catalog, ImageRecord, familiar
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import parse_reference

@@ -57,7 +57,7 @@ class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         empty_layer: the step has no layer.
         cache_key: digest of the step's inputs, if Shoal built it:
-            `agent.build.builder.step_keys`.
+            `agent.build.builder.cache.step_keys`.
     """
 
     created: str | None = None

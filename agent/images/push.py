@@ -16,12 +16,12 @@ from typing import IO
 import msgspec
 
 from agent.images import manifest as documents
-from agent.images.blobs import digest_of_file
-from agent.images.downloads import OnProgress
 from agent.images.image import Image, Progress, platform_of
 from agent.images.manifest import Descriptor
 from agent.images.manifest_formats import with_one_format
+from agent.images.on_disk.blobs import digest_of_file
 from agent.images.progress import wait_for_retry, wait_reporter
+from agent.images.pull.downloads import OnProgress
 from agent.images.registry import errors
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import structlog
 
-from agent.images.damage_reports import listed
 from agent.images.image import Image
+from agent.images.on_disk.damage_reports import listed
+from agent.images.on_disk.suspects import Suspect
 from agent.images.store import ImageStore
-from agent.images.suspects import Suspect
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic

@@ -9,11 +9,11 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images.archive_writer import ImageArchive, ImageContent, SelectedImage
-from agent.images.catalog import ImageRecord
 from agent.images.image import Image
 from agent.images.layer_archives import read_chunks, write_layer
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import ManifestFormat, reformat
+from agent.images.on_disk.catalog import ImageRecord
 from agent.images.push import compress, link_blobs
 from agent.images.store import ImageStore
 from shoal.common.linux.synced_files import write_synced

@@ -19,21 +19,17 @@ from agent.disk.state_files import StateFiles
 from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import read_archive
-from agent.images.disk_usage import DiskUsage
-from agent.images.downloads import Downloads
-from agent.images.from_records import (
-    LoadResult,
-    load_results,
-    with_parents,
-)
 from agent.images.image import USER, Image, ImageConfig, Progress
-from agent.images.local_images import LocalImages
+from agent.images.on_disk.disk_usage import DiskUsage
+from agent.images.on_disk.from_records import LoadResult, load_results, with_parents
+from agent.images.on_disk.local_images import LocalImages
+from agent.images.on_disk.settings import ImageSettings
+from agent.images.on_disk.suspects import Suspect
 from agent.images.other_hosts import ClusterImages, OtherHosts
 from agent.images.platforms import Platform
-from agent.images.pull import Pull, Puller, PullTarget, platform_mismatch
+from agent.images.pull.downloads import Downloads
+from agent.images.pull.puller import Pull, Puller, PullTarget, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
-from agent.images.settings import ImageSettings
-from agent.images.suspects import Suspect
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.clock import Clock
 from shoal.model.errors import NotFound
@@ -147,7 +143,7 @@ class ImageStore(LocalImages):
         """Pull an image for a platform, from `peers` if they have it, and return it.
 
         `verify`: check the parts that the store has. Known damage is always repaired.
-        `owner`: see `agent.images.catalog.owner_after`.
+        `owner`: see `agent.images.on_disk.catalog.owner_after`.
         """
         reference = parse_reference(name).tagged()
         wanted = self.platform(platform)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from datetime import datetime
 from typing import NamedTuple
 
-from agent.network.half_open import Answer
+from agent.network.connections.half_open import Answer
 from shoal.model.api.ingress_checks import FailedCheck, IngressReport, Step
 
 FAILING_SECONDS = 45.0

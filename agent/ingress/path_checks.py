@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from agent.ingress.check_history import Check, CheckHistory
+from agent.network.connections.half_open import Answer, Target, probe_ports
 from agent.network.desired_state import GatewayNetwork
-from agent.network.half_open import Answer, Target, probe_ports
 from agent.network.link_plan import gateway_of
 from agent.network.peer_probe import neighbours
 from shoal.common.aio.concurrent import run_all

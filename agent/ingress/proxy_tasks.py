@@ -1,6 +1,6 @@
 """This node's Traefik tasks: at most one, or two during a replacement.
 
-Implements `agent.cluster.worker.Controllers`.
+Implements `agent.cluster.tasks.worker.Controllers`.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
-from agent.engine.controller import EngineControllers
+from agent.engine.tasks.controller import EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.hang_watch import Patience
 from agent.ingress.health_url import node_health

@@ -26,11 +26,11 @@ from agent.ingress.reload_timer import STUCK_SECONDS, ReloadTimer
 from agent.ingress.request_holding import HeldConnections, Wake
 from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
+from agent.network.connections.tcp_activity import unanswered_peers
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
 from agent.network.quic_mtu import fit_quic_handshake
-from agent.network.tcp_activity import unanswered_peers
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.linux.programs import NOBODY

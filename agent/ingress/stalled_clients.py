@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 import structlog
 from yarl import URL
 
-from agent.network.tcp_activity import Connection, connections_of, reset
+from agent.network.connections.tcp_activity import Connection, connections_of, reset
 from shoal.model.ingress.delivery import TO_MANAGERS, Routing
 
 _log = structlog.get_logger(__name__)

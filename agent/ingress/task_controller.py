@@ -16,8 +16,8 @@ import structlog
 from msgspec.structs import replace
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
-from agent.engine.connection_draining import wait_for_connections
-from agent.engine.controller import EngineController, EngineControllers
+from agent.engine.tasks.connection_draining import wait_for_connections
+from agent.engine.tasks.controller import EngineController, EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
 from agent.ingress.route_applier import MOUNTED, RouteApplier

@@ -10,7 +10,7 @@ from pathlib import Path
 from agent.config import AgentConfig
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.stats_and_top import interface_counters
+from agent.engine.queries.stats_and_top import interface_counters
 from agent.metrics.ingress_requests import IngressRequests
 from agent.metrics.readings import ContainerReading, HostReading, Reading
 from shoal.common.clock import Clock

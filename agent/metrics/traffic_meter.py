@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 import structlog
 
 from agent.engine.container import Container
-from agent.engine.stats_and_top import interface_counters
+from agent.engine.queries.stats_and_top import interface_counters
 from agent.ingress.traefik_config import counts_sides
 from agent.metrics.backend_requests import BackendRequests, Series, parse_series
 from agent.metrics.ingress_requests import is_traefik, try_read_metrics
-from agent.network.tcp_activity import connections_of
+from agent.network.connections.tcp_activity import connections_of
 from agent.runtime.runtime import Stats
 from shoal.common.clock import Clock, monotonic
 from shoal.model.errors import Conflict, NotFound

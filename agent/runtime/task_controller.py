@@ -2,7 +2,7 @@
 
 A controller is created for one task and exists as long as its task manager. Controllers know
 nothing of desired states; the task state machine (`agent.task.state_machine`) knows nothing of
-containers. Implemented by `agent.engine.controller` (containers of this host) and
+containers. Implemented by `agent.engine.tasks.controller` (containers of this host) and
 `tests.doubles.fake_controller` (simulation). The contract follows swarmkit's
 `agent/exec/controller.go`.
 """

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from agent.engine.task_to_container import container_of
+from agent.engine.tasks.task_to_container import container_of
 from agent.ingress.host_mounts import library_mounts
 from agent.self_test import probe_program, steps
 from agent.self_test.leftovers import LABELS

@@ -1,6 +1,6 @@
 """Runs one task on this host: executes the state machine's steps and reports status.
 
-`agent.cluster.worker` starts one coroutine per task. A new desired state interrupts the current
+`agent.cluster.tasks.worker` starts one coroutine per task. A new desired state interrupts the current
 step only if that step is no longer needed (an image pull, waiting for exit). An unexpected
 error is logged with its traceback. It fails only its own task, unless its container runs.
 """

@@ -19,11 +19,11 @@ from typing import cast
 import msgspec
 import structlog
 
-from agent.cluster.cluster_agent import ClusterAgent, NodeLinks
-from agent.cluster.session import Description
-from agent.cluster.session_stream import connect_to_manager
-from agent.cluster.status_report import Reports
-from agent.cluster.worker import Worker
+from agent.cluster.running_node import ClusterAgent, NodeLinks
+from agent.cluster.session.manager_session import Description
+from agent.cluster.session.status_report import Reports
+from agent.cluster.session.stream import connect_to_manager
+from agent.cluster.tasks.worker import Worker
 from agent.loops import run_once
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.join_client import (

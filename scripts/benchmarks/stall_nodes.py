@@ -10,8 +10,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 
-from agent.cluster.session import Description, Session
-from agent.cluster.session_stream import connect_to_manager
+from agent.cluster.session.manager_session import Description, Session
+from agent.cluster.session.stream import connect_to_manager
 from scripts.benchmarks.host import ROOT, wait_until
 from scripts.benchmarks.simulated_agents import SimulatedWorker
 from scripts.benchmarks.stall_client import V1, Client, variables_of

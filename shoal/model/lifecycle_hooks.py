@@ -1,7 +1,7 @@
 """Commands that run in a task's container after its start and before its stop. Pure.
 
 They are the labels `shoal.run.post-start` and `shoal.run.pre-stop`, as JSON in the form of
-Compose's `post_start` and `pre_stop`. `agent.engine.lifecycle_hooks` runs them.
+Compose's `post_start` and `pre_stop`. `agent.engine.tasks.lifecycle_hooks` runs them.
 """
 
 from typing import Annotated

@@ -8,10 +8,10 @@ from tests.architecture.test_shared_modules import imported_by
 _IMPORTED_AT_FIRST_USE = {
     Programs().agent: {
         "agent.api.build.handlers",
-        "agent.api.self_test",
-        "agent.api.traffic",
+        "agent.api.checks.self_test",
+        "agent.api.monitoring.traffic",
         "agent.api.git_jobs",
-        "agent.api.volume_jobs",
+        "agent.api.volumes.backup_jobs",
         "agent.replication.node_copies",
         "importlib.resources",
         "zipfile",

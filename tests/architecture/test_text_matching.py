@@ -23,7 +23,7 @@ ADAPTERS = {
     "agent/backups/files/integrity_program.py:_verdict": "SQLite",
     "agent/backups/files/snapshots.py:unreadable_files": "restic",
     "agent/backups/restore_test.py:_read": "the clients of databases",
-    "agent/engine/container_start.py:_exit_code": "runc and crun",
+    "agent/engine/lifecycle/container_start.py:_exit_code": "runc and crun",
     "agent/runtime/oci/oci_program.py:pause": "runc",
     "agent/replication/qemu/file_system.py": "e2fsck and resize2fs",
     "agent/images/trust/policy.py:parse_policy": "msgspec",
@@ -42,7 +42,7 @@ ADAPTERS = {
 """Whose text each module or function reads."""
 NO_DECISIONS = {
     "it masks or escapes a message": (
-        "agent/build/builder/http_sources.py:http_get",
+        "agent/build/builder/sources/http_sources.py:http_get",
         "manager/access/app_images.py:_check_registry",
         "shoal/common/error_text.py",
         "shoal/common/masked_text.py",

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-_FACTORY = "agent/cluster/cluster_agent_factory.py"
+_FACTORY = "agent/cluster/running_node_factory.py"
 _NODE_HOST = "tests/integration/agent/node_host.py"
 CALLERS = {
     "manager.operations.operations.Operations": ["manager/daemon/wiring.py"],
@@ -22,10 +22,10 @@ CALLERS = {
     "manager.apps.history.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
     "agent.loops.LoopRunner": ["agent/wiring.py"],
     "agent.cluster.current_node.CurrentNode": ["agent/wiring.py", _NODE_HOST],
-    "agent.cluster.host_cluster.HostCluster": ["agent/wiring.py", _NODE_HOST],
-    "agent.cluster.cluster_agent_factory.ClusterAgentFactory": ["agent/wiring.py"],
-    "agent.cluster.cluster_agent.NodeLinks": [_FACTORY, "tests/doubles/node.py"],
-    "agent.cluster.worker.WorkerLinks": [_FACTORY, "tests/doubles/node.py"],
+    "agent.cluster.node_lifecycle.HostCluster": ["agent/wiring.py", _NODE_HOST],
+    "agent.cluster.running_node_factory.ClusterAgentFactory": ["agent/wiring.py"],
+    "agent.cluster.running_node.NodeLinks": [_FACTORY, "tests/doubles/node.py"],
+    "agent.cluster.tasks.worker.WorkerLinks": [_FACTORY, "tests/doubles/node.py"],
     "agent.engine.engine.EngineLinks": ["agent/wiring.py", "tests/doubles/node.py"],
 }
 IN_ANY_TEST = {"agent.loops.LoopRunner"}
@@ -43,12 +43,12 @@ ASSIGNED = {
 }
 PLACEHOLDERS = {
     "a loop listens there for as long as it runs": (
-        "agent/cluster/status_report.py: wake",
-        "agent/images/damage_reports.py: on_lost",
+        "agent/cluster/session/status_report.py: wake",
+        "agent/images/on_disk/damage_reports.py: on_lost",
     ),
     "the only builder of the object sets them in its next lines": (
-        "agent/images/damage_reports.py: owners",
-        "agent/images/pull.py: open_with",
+        "agent/images/on_disk/damage_reports.py: owners",
+        "agent/images/pull/puller.py: open_with",
     ),
 }
 

@@ -5,20 +5,21 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from agent.api import app, host_usage
+from agent.api import app
 from agent.api.build.buildkit import BuildKitHandlers
 from agent.api.build.handlers import BuildHandlers
+from agent.api.checks.floating_ip import FloatingIPHandlers
+from agent.api.checks.host_firewalls import HostFirewallHandlers
 from agent.api.cluster import ClusterGateway
-from agent.api.floating_ip import FloatingIPHandlers
-from agent.api.host_firewalls import HostFirewallHandlers
-from agent.api.log_search import LogSearchHandler
 from agent.api.machine import MachineHandlers
 from agent.api.mesh import MeshHandlers
-from agent.api.metrics import MetricsHandler
-from agent.api.observability import ChartHandlers
+from agent.api.monitoring import host_usage
+from agent.api.monitoring.log_search import LogSearchHandler
+from agent.api.monitoring.metrics import MetricsHandler
+from agent.api.monitoring.observability import ChartHandlers
 from agent.api.quorum import QuorumHandlers
 from agent.api.restore import RestoreHandlers
-from agent.api.volume_copies import VolumeCopyHandlers
+from agent.api.volumes.copies import VolumeCopyHandlers
 from agent.audit.recorder import Recorder
 from manager.api.app import cluster_api
 from manager.api.engine.containers import ContainerHandlers

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from agent.runtime.oci.bundle import oci_config
-from agent.runtime.oci.capabilities import capabilities
-from agent.runtime.oci.request import ContainerRequest
-from agent.runtime.oci.seccomp import compile_profile, default_profile
+from agent.runtime.oci.spec.bundle import oci_config
+from agent.runtime.oci.spec.capabilities import capabilities
+from agent.runtime.oci.spec.request import ContainerRequest
+from agent.runtime.oci.spec.seccomp import compile_profile, default_profile
 from agent.runtime.runtime import Bundle
 from shoal.common.random_values import new_hex_id
 from shoal.model.container import ContainerConfig, HostConfig

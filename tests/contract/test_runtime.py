@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
 from agent.plugins.mount_children import MountChildren
 from agent.runtime.oci import cgroups, conmon
-from agent.runtime.oci.process_spec import ExecRequest, exec_process
-from agent.runtime.oci.request import ContainerRequest, ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.runtime.oci.spec.process_spec import ExecRequest, exec_process
+from agent.runtime.oci.spec.request import ContainerRequest, ResolvedMount
 from agent.runtime.runtime import (
     STDERR,
     STDOUT,

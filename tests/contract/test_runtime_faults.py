@@ -13,8 +13,8 @@ import pytest
 from agent.runtime import start_slots
 from agent.runtime.oci import cgroups, conmon, deadlines, pidfd
 from agent.runtime.oci.oci_program import OciProgram
-from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.runtime import OciRuntime
+from agent.runtime.oci.spec.process_spec import ExecRequest, exec_process
 from agent.runtime.runtime import ExecSpec, ProbeNotRun
 from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import SystemClock

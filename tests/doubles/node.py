@@ -3,10 +3,10 @@
 from pathlib import Path
 from typing import Any
 
-from agent.cluster.cluster_agent import NodeLinks
-from agent.cluster.session import Description
-from agent.cluster.session_stream import connect_to_manager
-from agent.cluster.worker import ClusterNetwork, Payloads, WorkerLinks
+from agent.cluster.running_node import NodeLinks
+from agent.cluster.session.manager_session import Description
+from agent.cluster.session.stream import connect_to_manager
+from agent.cluster.tasks.worker import ClusterNetwork, Payloads, WorkerLinks
 from agent.disk.state_files import StateFiles
 from agent.engine.engine import EngineLinks
 from agent.loops import run_once

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from agent.cluster.session import Session
+from agent.cluster.session.manager_session import Session
 from proto import dispatcher_pb2
 from shoal.cli.__main__ import main
 from shoal.common.clock import SystemClock
@@ -51,7 +51,7 @@ def _replay_first_assignments(switches: Path) -> None:
 
 
 def _take_any_stamp() -> None:
-    from agent.cluster.worker import Worker
+    from agent.cluster.tasks.worker import Worker
     from tests.simulation.planted_faults import TakesAnyStamp
 
     patch.object(Worker, "stamp", TakesAnyStamp.stamp).start()

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from agent.cluster.worker import Worker
+from agent.cluster.tasks.worker import Worker
 from manager.daemon.controller_table import CONTROLLERS
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.orchestration.controller_runner import Controller, Scope

@@ -9,12 +9,12 @@ from typing import Protocol
 from msgspec import json
 from typing_extensions import override
 
-from agent.cluster.assignments import NOTHING
-from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.journal import Entry, Journal
-from agent.cluster.session import Description
-from agent.cluster.status_report import Reports
-from agent.cluster.worker import Worker
+from agent.cluster.running_node import ClusterAgent
+from agent.cluster.session.assignments import NOTHING
+from agent.cluster.session.manager_session import Description
+from agent.cluster.session.status_report import Reports
+from agent.cluster.tasks.task_journal import Entry, Journal
+from agent.cluster.tasks.worker import Worker
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import (

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from typing_extensions import override
 
-from agent.cluster.worker import Worker
+from agent.cluster.tasks.worker import Worker
 from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.sessions import AgentSession, Sessions

@@ -22,12 +22,12 @@ VARIANTS = 16
 
 FILES = (
     "agent.engine.execs:ExecCreate",
-    "agent.engine.local_networks:UserNetwork",
+    "agent.engine.networks.local_networks:UserNetwork",
     "agent.engine.records:Record",
     "agent.logs.forwarding.forwarder:Position",
-    "agent.images.catalog:_File",
-    "agent.images.layers:Unpacked",
-    "agent.cluster.journal:Entry",
+    "agent.images.on_disk.catalog:_File",
+    "agent.images.on_disk.layers:Unpacked",
+    "agent.cluster.tasks.task_journal:Entry",
     "agent.runtime.oci.runtime:_State",
     "agent.volumes.local_driver:Volume",
     "manager.ca.cluster_secrets:ClusterSecrets",
@@ -38,8 +38,8 @@ FILES = (
 """The structs of files on a host's disk, of encrypted values and of the leader key."""
 
 SINCE_SECOND = (
-    "agent.build.builder.cache_mounts:_Record",
-    "agent.engine.lifecycle_hooks:_Progress",
+    "agent.build.builder.cache.mounts:_Record",
+    "agent.engine.tasks.lifecycle_hooks:_Progress",
     "agent.images.trust.image_trust:Evidence",
     "agent.plugins.managed.lifecycle:PluginRecord",
     "agent.plugins.volume_records:PluginVolume",
@@ -102,7 +102,7 @@ ADDED_IN = {
 }
 
 FORMER_MODULES = {
-    "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
+    "agent.build.builder.cache.mounts": "agent.building.cache_mounts",
     "agent.disk.state_files": "agent.state_files",
     "agent.logs.forwarding.forwarder": "agent.forwarding.forwarder",
     "agent.volumes.local_driver": "agent.volumes",
@@ -122,8 +122,8 @@ FORMER_MODULES = {
 """Where the release before has each of these modules."""
 
 FORMER_NAMES = {
-    "agent.cluster.journal:Entry": "agent.journal:Entry",
-    "agent.engine.local_networks:UserNetwork": "agent.engine.networks:UserNetwork",
+    "agent.cluster.tasks.task_journal:Entry": "agent.journal:Entry",
+    "agent.engine.networks.local_networks:UserNetwork": "agent.engine.networks:UserNetwork",
     "manager.ca.cluster_secrets:ClusterSecrets": "manager.ca.sealed:ClusterSecrets",
     "shoal.supervisor.desired_processes:DesiredProcesses": "shoal.host.roles:Roles",
 }

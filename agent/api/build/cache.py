@@ -5,10 +5,10 @@ from typing import Any
 
 from aiohttp import web
 
-from agent.build.builder.cache_pruning import CacheUsage, PruneRules
-from agent.build.builder.cache_usage import BuildCacheUsage
-from agent.engine.container_inspect import format_time
+from agent.build.builder.cache.pruning import CacheUsage, PruneRules
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.engine.events import EventBus
+from agent.engine.queries.container_inspect import format_time
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters

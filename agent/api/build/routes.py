@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Self
 
-from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.cache.mounts import CacheMounts
 from agent.config import AgentConfig
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore

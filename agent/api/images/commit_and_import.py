@@ -2,13 +2,13 @@
 
 from aiohttp import web
 
-from agent.build.builder import http_sources
+from agent.build.builder.sources import http_sources
 from agent.engine.commit import CommitRequest, Committer
 from agent.engine.engine import Engine
-from agent.images.catalog import familiar, new_tag
 from agent.images.image import Image
-from agent.images.name_guard import NameGuard
 from agent.images.new_image import Draft, ImageMaker
+from agent.images.on_disk.catalog import familiar, new_tag
+from agent.images.on_disk.name_guard import NameGuard
 from agent.images.project_files import store_files
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call

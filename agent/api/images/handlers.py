@@ -11,14 +11,14 @@ from aiohttp import web
 
 from agent.api.images import listing
 from agent.api.images.pull_and_push import read_platform
-from agent.engine.container_create import config_of_image
+from agent.engine.creation.container_create import config_of_image
 from agent.engine.engine import Engine
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image, parse_rfc3339, unix_seconds
 from agent.images.new_image import image_config
 from agent.images.platforms import Platform
 from agent.images.project_files import holds_project_files
-from agent.images.pull import check_platform
+from agent.images.pull.puller import check_platform
 from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.common.clock import Clock

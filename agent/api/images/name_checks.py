@@ -1,4 +1,4 @@
-"""Asks this host's manager to authorize image tags and uses (`agent.images.name_guard`)."""
+"""Asks this host's manager to authorize image tags and uses (`agent.images.on_disk.name_guard`)."""
 
 import asyncio
 

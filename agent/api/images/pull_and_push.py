@@ -12,7 +12,7 @@ from agent.images import search
 from agent.images.image import Progress
 from agent.images.platforms import Platform
 from agent.images.progress import run_with_progress
-from agent.images.pull import check_platform
+from agent.images.pull.puller import check_platform
 from agent.images.push import Pusher
 from agent.images.registry.login import login
 from agent.images.sharing import describe_in_cluster

@@ -12,15 +12,15 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from agent.api.images.relay import READER_HEADER, relay
-from agent.build.builder.step_keys import OwnSteps
+from agent.build.builder.cache.step_keys import OwnSteps
 from agent.images import manifest as documents
-from agent.images.blobs import LostBlob
 from agent.images.image import Origin
-from agent.images.name_guard import is_loaded_by_admin
+from agent.images.on_disk.blobs import LostBlob
+from agent.images.on_disk.name_guard import is_loaded_by_admin
+from agent.images.pull.shared_pulls import complete_file
 from agent.images.read_access import ReadAccess, Reader
 from agent.images.registry.content_encoding import GZIP, encoded
 from agent.images.registry.endpoints import HOLDER_HEADER
-from agent.images.shared_pulls import complete_file
 from agent.images.sharing import is_part_of, origin_of, required_digest, whole_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest

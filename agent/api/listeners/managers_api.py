@@ -7,7 +7,7 @@ assignment, so a demotion takes effect immediately. This host's own manager need
 
 from typing import Protocol
 
-from agent.cluster.membership import NodeMembership
+from agent.cluster.node_facts import NodeMembership
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.pki.certificates import Role

@@ -6,8 +6,13 @@ from typing import Any
 import msgspec
 
 from agent.engine.container import Container
-from agent.engine.container_inspect import format_time
-from agent.engine.local_networks import DRIVERS, GATEWAY_NETWORK, HostNetworks, UserNetwork
+from agent.engine.networks.local_networks import (
+    DRIVERS,
+    GATEWAY_NETWORK,
+    HostNetworks,
+    UserNetwork,
+)
+from agent.engine.queries.container_inspect import format_time
 from agent.network.desired_state import BRIDGE, GWBRIDGE, NO_INTERFACE
 from agent.network.link_plan import gateway_of
 from shoal.common.aio.pacing import paced

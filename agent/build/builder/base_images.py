@@ -11,7 +11,7 @@ from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.images.image import Image, Origin, platform_of
 from agent.images.platforms import Platform, fits, parse_platform
 from agent.images.progress import run_with_progress
-from agent.images.pull import check_platform
+from agent.images.pull.puller import check_platform
 from agent.images.repository_check import find_in_repository
 from agent.images.sharing import origin_of
 from agent.images.store import ImageStore

@@ -16,28 +16,28 @@ from typing import Self
 import structlog
 
 from agent.build.builder.base_images import BaseImages
-from agent.build.builder.cache import BuildCache
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.manager_caches import ManagerCaches
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.remote_cache import RemoteCache
+from agent.build.builder.cache.steps import BuildCache
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.build.builder.config_limit import ConfigLimit
 from agent.build.builder.context import Context, ContextFiles, ReceivedFiles
 from agent.build.builder.copy_layers import CopyLayers
 from agent.build.builder.copy_step import BuildFiles
-from agent.build.builder.manager_caches import ManagerCaches
-from agent.build.builder.remote_cache import RemoteCache
 from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.build.builder.run_mounts import RunMounts
 from agent.build.builder.run_step import CONTAINER_IDS, BuildContainers, remove_abandoned
 from agent.build.builder.shared_steps import SharedSteps
-from agent.build.builder.source_reader import SourceReader
+from agent.build.builder.sources.source_reader import SourceReader
 from agent.build.builder.stage_builder import BuildTools
 from agent.build.builder.stage_runner import StageRunner
 from agent.disk.state_files import empty
 from agent.disk.tree_removal import temporary_directory
 from agent.engine.engine import Engine
-from agent.images.catalog import familiar
 from agent.images.image import Image
 from agent.images.new_image import ImageMaker
+from agent.images.on_disk.catalog import familiar
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
 from shoal.common.aio.uninterrupted import uninterrupted

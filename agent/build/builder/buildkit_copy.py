@@ -13,15 +13,16 @@ from pathlib import Path
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.build.builder import http_sources, selected_sources, sources
 from agent.build.builder.build_client import BuildClient
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.copy_step import BuildFiles, LocatedSource, is_archive, unpack
-from agent.build.builder.git_context import GitRepository, check_out, parse_source
 from agent.build.builder.mounted_image import MountedImage
-from agent.build.builder.source_credentials import http_authorization
-from agent.build.builder.source_reader import Origin
-from agent.build.builder.sources import Source
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources import http_sources, selected_sources
+from agent.build.builder.sources.files import Source
+from agent.build.builder.sources.git_context import GitRepository, check_out, parse_source
+from agent.build.builder.sources.source_credentials import http_authorization
+from agent.build.builder.sources.source_reader import Origin
 from agent.images.image import Image
 from agent.runtime.oci import rootfs
 from shoal.common.masked_text import mask_passwords

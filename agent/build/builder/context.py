@@ -10,9 +10,9 @@ from typing import Any, Protocol
 
 import msgspec
 
-from agent.build.builder import http_sources
-from agent.build.builder.git_context import check_out, parse_repository
-from agent.build.builder.source_reader import Origin
+from agent.build.builder.sources import http_sources
+from agent.build.builder.sources.git_context import check_out, parse_repository
+from agent.build.builder.sources.source_reader import Origin
 from agent.engine.files import chroot, copy_program
 from agent.images.decompression import write_decompressed
 from agent.images.image import Image

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from agent.build.builder.sources import Entry, Source
+from agent.build.builder.sources.files import Entry, Source
 from agent.disk.layer_format import OPAQUE_MARKER, is_layer_attribute
 from agent.runtime.oci.rootfs import open_without_symlinks
 from shoal.model.dockerfile.file_modes import FileMode

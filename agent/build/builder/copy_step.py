@@ -19,13 +19,15 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
-from agent.build.builder import context, http_sources, mounted_image, sources
+from agent.build.builder import context, mounted_image
 from agent.build.builder.context import ContextFiles
 from agent.build.builder.copy_plan import Copy, CopyItem
-from agent.build.builder.known_files import LayerDigests
 from agent.build.builder.mounted_image import MountedImage
-from agent.build.builder.source_reader import Find, Origin, SourceReader
-from agent.build.builder.sources import Source
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources import http_sources
+from agent.build.builder.sources.files import Source
+from agent.build.builder.sources.known_files import LayerDigests
+from agent.build.builder.sources.source_reader import Find, Origin, SourceReader
 from agent.images.image import Image
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs

@@ -6,7 +6,7 @@ from typing import Protocol
 import msgspec
 
 from agent.build.builder.build_client import BuildClient, NoBuildClient
-from agent.build.builder.remote_cache import CachedImage
+from agent.build.builder.cache.remote_cache import CachedImage
 from agent.images.image import Progress
 from shoal.model.container import HostConfig
 from shoal.model.formats.registry_auth import RegistryAuth

@@ -15,14 +15,14 @@ from pathlib import Path
 
 import msgspec
 
-from agent.build.builder import sources
 from agent.build.builder.build_client import BuildClient
-from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.cache.mounts import CacheMounts
 from agent.build.builder.copy_layers import copy_files
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.copy_step import BuildFiles
 from agent.build.builder.mount_targets import with_real_targets
-from agent.build.builder.source_reader import Origin
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources.source_reader import Origin
 from agent.build.builder.ssh_socket import serve_ssh_socket
 from agent.disk.secrets_and_configs import mount_memory
 from agent.images.image import Image

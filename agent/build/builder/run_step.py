@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.build.builder.run_mounts import CommandMounts
 from agent.engine.container import Container
-from agent.engine.container_create import Extras
+from agent.engine.creation.container_create import Extras
 from agent.engine.engine import Engine
 from agent.engine.files.copy import LayerTimes
 from agent.images.written_files import WrittenFiles

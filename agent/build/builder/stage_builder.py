@@ -8,7 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.build.builder import buildkit_copy
-from agent.build.builder.cache import BuildCache
+from agent.build.builder.cache.step_keys import step_key
+from agent.build.builder.cache.steps import BuildCache
 from agent.build.builder.config_limit import ConfigLimit
 from agent.build.builder.copy_layers import CopyLayers, copy_files
 from agent.build.builder.copy_plan import Copy
@@ -20,8 +21,7 @@ from agent.build.builder.run_mounts import OpenMounts, RunMounts
 from agent.build.builder.run_script import add_script
 from agent.build.builder.run_step import BuildContainers, CommandFailed
 from agent.build.builder.runnable_platforms import emulator_advice
-from agent.build.builder.step_keys import step_key
-from agent.engine.container_create import config_of_image
+from agent.engine.creation.container_create import config_of_image
 from agent.images.image import Image, platform_of
 from agent.images.new_image import Draft, ImageMaker, image_config
 from agent.images.platforms import Platform

@@ -6,8 +6,8 @@ Only manifests and configurations are read before the build; layers are fetched 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack
 
-from agent.build.builder.cached_images import RepositorySource, read_images
-from agent.build.builder.remote_cache import CachedImage
+from agent.build.builder.cache.cached_images import RepositorySource, read_images
+from agent.build.builder.cache.remote_cache import CachedImage
 from agent.build.buildkit.cache_options import REGISTRY, CachePlace
 from agent.build.buildkit.client_blobs import ClientBlobs
 from agent.build.buildkit.client_session import ClientSession

@@ -5,7 +5,7 @@ from typing import Any
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from agent.build.builder.cache_pruning import STEP, CacheUsage, PruneRules
+from agent.build.builder.cache.pruning import STEP, CacheUsage, PruneRules
 from proto.buildkit import control_pb2
 
 

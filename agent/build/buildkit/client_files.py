@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from agent.build.builder import context
-from agent.build.builder.source_reader import Origin
+from agent.build.builder.sources.source_reader import Origin
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.directory_copy import origin_of, update_copy
 from agent.build.buildkit.kept_contexts import KeptContexts

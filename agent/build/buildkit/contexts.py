@@ -7,10 +7,11 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from agent.build.builder import context, http_sources
+from agent.build.builder import context
 from agent.build.builder.context import Context, NamedContext
-from agent.build.builder.git_context import parse_repository
-from agent.build.builder.source_reader import Origin
+from agent.build.builder.sources import http_sources
+from agent.build.builder.sources.git_context import parse_repository
+from agent.build.builder.sources.source_reader import Origin
 from agent.build.buildkit.client_files import (
     ClientDirectory,
     LocalSource,

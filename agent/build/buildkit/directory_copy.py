@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
-from agent.build.builder.known_files import ContextDigests
-from agent.build.builder.source_reader import Origin
-from agent.build.builder.sources import read_file
+from agent.build.builder.sources.files import read_file
+from agent.build.builder.sources.known_files import ContextDigests
+from agent.build.builder.sources.source_reader import Origin
 from agent.build.buildkit.file_lists import SECOND, changed_paths, check_tree
 from agent.build.buildkit.file_sync import Chunk, FileTransfer
 from agent.disk import state_files

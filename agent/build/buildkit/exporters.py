@@ -8,8 +8,8 @@ from functools import partial
 import msgspec
 
 from agent.build.builder.builder import Builder
-from agent.build.builder.http_sources import write_chunks
 from agent.build.builder.mounted_image import mount_layers
+from agent.build.builder.sources.http_sources import write_chunks
 from agent.build.buildkit.builds import RunningBuild
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.outputs import ARCHIVES, IMAGE, LOCAL, Output

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container
 
-from agent.build.builder.http_sources import write_chunks
+from agent.build.builder.sources.http_sources import write_chunks
 from agent.build.buildkit.client_blobs import ClientBlobs
 from agent.build.buildkit.client_session import ClientSession
 from agent.images import manifest as documents

@@ -15,15 +15,15 @@ from pathlib import Path
 
 import msgspec
 
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.cache_pruning import LOCAL_SOURCE
-from agent.build.builder.source_reader import Origin
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.pruning import LOCAL_SOURCE
+from agent.build.builder.sources.source_reader import Origin
 from agent.build.buildkit.directory_copy import origin_of, update_copy
 from agent.build.buildkit.file_lists import unverified_paths
 from agent.build.buildkit.file_sync import FileTransfer
 from agent.disk.tree_removal import remove_path
-from agent.images.layer_comparison import measure
-from agent.images.steps import run_steps
+from agent.images.on_disk.layer_comparison import measure
+from agent.images.on_disk.steps import run_steps
 from agent.runtime.oci.pidfd import boot_id
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.checked_reads import DamagedFile, read_checked

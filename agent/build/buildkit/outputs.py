@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from agent.images.catalog import new_tag
 from agent.images.manifest_formats import ManifestFormat
+from agent.images.on_disk.catalog import new_tag
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_bool, parse_integer
 

@@ -11,8 +11,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from agent.build.builder import context, http_sources
-from agent.build.builder.git_context import check_out, parse_repository
+from agent.build.builder import context
+from agent.build.builder.sources import http_sources
+from agent.build.builder.sources.git_context import check_out, parse_repository
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.definitions import RemoteSource
 from agent.runtime.oci.rootfs import open_inside

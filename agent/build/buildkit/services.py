@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 from typing_extensions import override
 
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.build.builder.runnable_platforms import runnable_platforms
 from agent.build.buildkit.builds import RunningBuilds
 from agent.build.buildkit.cache_records import prune_rules, usage_record

@@ -17,11 +17,11 @@ from typing import Any
 import msgspec
 
 from agent.disk.secrets_and_configs import CONFIG_FILE
-from agent.engine import hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT, BundlePreparer
 from agent.engine.container import Container
 from agent.engine.files import chroot, diff
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
+from agent.engine.networks import hosts_and_resolv_conf
 from agent.images.store import ImageStore
 from agent.images.written_files import WrittenFiles
 from agent.runtime.oci import init_layer, rootfs

@@ -10,7 +10,7 @@ import stat
 from msgspec.structs import replace
 
 from agent.plugins.mount_children import MountChildren
-from agent.runtime.oci.request import ResolvedMount
+from agent.runtime.oci.spec.request import ResolvedMount
 
 _RESTRICTIONS = {
     "ro": os.ST_RDONLY,

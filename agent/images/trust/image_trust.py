@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 
-from agent.images.blobs import BlobStore
-from agent.images.catalog import ImageRecord
+from agent.images.on_disk.blobs import BlobStore
+from agent.images.on_disk.catalog import ImageRecord
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
 from agent.images.trust.requirement_check import find_objection, needs_signatures
 from agent.images.trust.signatures import Evidence, Signature

@@ -12,9 +12,9 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
-from agent.images.blobs import digest_of_file
 from agent.images.image import RootFS
 from agent.images.manifest import Descriptor, Manifest
+from agent.images.on_disk.blobs import digest_of_file
 from agent.plugins.managed.config import parse_config
 from shoal.model.errors import InvalidArgument
 

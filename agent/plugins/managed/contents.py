@@ -9,8 +9,8 @@ import contextlib
 from collections.abc import AsyncIterable, AsyncIterator, Sequence
 
 from agent.images import manifest as documents
-from agent.images.downloads import OnProgress
 from agent.images.image import Image
+from agent.images.pull.downloads import OnProgress
 from agent.images.push import Pushed, Pusher
 from agent.images.store import ImageStore
 from agent.plugins.managed.archive import read_plugin

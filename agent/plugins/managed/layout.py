@@ -12,8 +12,8 @@ from agent.plugins.managed.record import PluginRecord
 from agent.plugins.remote_mounts import RemoteMounts
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import rootfs
-from agent.runtime.oci.bundle import oci_config
-from agent.runtime.oci.request import ContainerRequest, ResolvedMount
+from agent.runtime.oci.spec.bundle import oci_config
+from agent.runtime.oci.spec.request import ContainerRequest, ResolvedMount
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument
 

@@ -13,8 +13,8 @@ from typing import Any
 import msgspec
 import structlog
 
-from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.rootfs import resolve_devices
+from agent.runtime.oci.spec.request import ResolvedDevice, User
 from shoal.model.container import DeviceRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import fold_keys

@@ -16,7 +16,7 @@ import structlog
 from typing_extensions import override
 
 from agent.runtime.oci.oci_program import OciProgram
-from agent.runtime.oci.seccomp_bpf import compile_bpf
+from agent.runtime.oci.spec.seccomp_bpf import compile_bpf
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.host import oci_runtimes

@@ -15,8 +15,8 @@ from datetime import datetime
 from pathlib import Path
 
 from agent.disk import overlay_attributes, overlay_layers
-from agent.runtime.oci.request import ResolvedDevice, User
-from agent.runtime.oci.users import find_user
+from agent.runtime.oci.spec.request import ResolvedDevice, User
+from agent.runtime.oci.spec.users import find_user
 from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import is_mounted, mount_points_below
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted

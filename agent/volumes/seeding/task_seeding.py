@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 
 class SeedImages(Protocol):
-    """Implemented by `agent.engine.task_images.TaskImages`."""
+    """Implemented by `agent.engine.tasks.task_images.TaskImages`."""
 
     progress: PullProgress
 

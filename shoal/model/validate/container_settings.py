@@ -1,7 +1,7 @@
 """Validate settings that services and containers of `docker run` share. Pure.
 
 Each function takes the field's path and the `Wording` of its API (Swarm or Engine). Called by
-`container` for services, and by `agent.engine.request_validation` for `docker run` containers
+`container` for services, and by `agent.engine.creation.request_validation` for `docker run` containers
 and again for tasks.
 """
 

@@ -17,8 +17,8 @@ from agent.floating_ip.lan import who_has
 from agent.floating_ip.program import is_outdated, prepare_container, watches_priority
 from agent.floating_ip.state import KeepalivedFiles
 from agent.runtime.oci import cgroups
-from agent.runtime.oci.request import ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
+from agent.runtime.oci.spec.request import ResolvedMount
 from agent.self_test.probe import plain_request
 from shoal.common.clock import SystemClock
 from shoal.common.host.keepalived import find_keepalived

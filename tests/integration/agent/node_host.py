@@ -4,13 +4,13 @@ import random
 from pathlib import Path
 from unittest.mock import Mock
 
-from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.current_node import CurrentNode
-from agent.cluster.host_cluster import HostCluster, Nodes
-from agent.cluster.journal import Journal
-from agent.cluster.session import Description
-from agent.cluster.status_report import Reports
-from agent.cluster.worker import Worker
+from agent.cluster.node_lifecycle import HostCluster, Nodes
+from agent.cluster.running_node import ClusterAgent
+from agent.cluster.session.manager_session import Description
+from agent.cluster.session.status_report import Reports
+from agent.cluster.tasks.task_journal import Journal
+from agent.cluster.tasks.worker import Worker
 from agent.loops import LoopRunner, run_once
 from agent.mesh.host_mesh import Mesh
 from shoal.common.host.config import HostConfig

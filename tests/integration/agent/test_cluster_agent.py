@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.journal import Journal
-from agent.cluster.session import Description
-from agent.cluster.status_report import Reports
-from agent.cluster.worker import Worker
+from agent.cluster.running_node import ClusterAgent
+from agent.cluster.session.manager_session import Description
+from agent.cluster.session.status_report import Reports
+from agent.cluster.tasks.task_journal import Journal
+from agent.cluster.tasks.worker import Worker
 from agent.loops import LoopRunner
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.pki.certificates import Role

@@ -19,7 +19,7 @@ exec "$0" -c "$2"
 @pytest.mark.root
 @pytest.mark.parametrize(("nonlocal_bind", "others"), [("0", "missing"), ("1", "bindable")])
 def test_own_addresses_are_told_from_bindable_ones(nonlocal_bind: str, others: str) -> None:
-    program = "from agent.api.host_addresses import address_state as state;"
+    program = "from agent.api.checks.host_addresses import address_state as state;"
     program += f"print(*map(state, {_ADDRESSES}))"
     command = ["unshare", "--net", "sh", "-ec", _SCRIPT, sys.executable, nonlocal_bind, program]
     states = subprocess.run(command, capture_output=True, text=True, check=True).stdout

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from agent.cluster.host_cluster import HostCluster
-from agent.cluster.journal import Journal
+from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.tasks.task_journal import Journal
 from agent.loops import Loop
 from shoal.common.aio.concurrent import alongside
 from shoal.common.pki.certificates import Role

@@ -7,7 +7,7 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from agent.api.host_paths import HostPathHandlers
+from agent.api.checks.host_paths import HostPathHandlers
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.host_paths import PathKind, PathState

@@ -4,7 +4,7 @@ import asyncio
 import socket
 from pathlib import Path
 
-from agent.engine.log_forwarding import LogForwarding
+from agent.engine.logging.forwarding import LogForwarding
 from agent.logs.files import LOG
 from agent.logs.reader import LogReader
 from agent.loops import run_once

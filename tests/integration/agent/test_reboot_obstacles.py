@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.root, pytest.mark.release]
 _CODE = """
 from pathlib import Path
 import structlog
-from agent.cluster.reboot_obstacles import reboot_obstacle
+from agent.cluster.machine.reboot_obstacles import reboot_obstacle
 structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
 print(reboot_obstacle(Path("/run/shoal")))
 """

@@ -13,12 +13,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from agent.engine import replicated_volumes, task_volumes
+from agent.engine import replicated_volumes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
+from agent.engine.tasks import task_volumes
 from agent.engine.volume_replacement import files_to_read, replacement
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task_delays import reporting_delays

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.cluster.assignments import NOTHING
+from agent.cluster.session.assignments import NOTHING
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.api.listeners.managers_api import ManagersApi
-from agent.api.volume_copies import VolumeCopyHandlers
+from agent.api.volumes.copies import VolumeCopyHandlers
 from agent.replication.data_path import CHUNK, Endpoint
 from agent.replication.peer_client import AgentPeer
 from agent.replication.peers import HASHES_PER_CALL, Attempt, Hashes, Serve, Serving

@@ -9,14 +9,14 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from agent.build.builder.cache import BuildCache
-from agent.build.builder.remote_cache import CachedImage, RemoteCache
-from agent.build.builder.step_keys import OwnSteps, cache_key
+from agent.build.builder.cache.remote_cache import CachedImage, RemoteCache
+from agent.build.builder.cache.step_keys import OwnSteps, cache_key
+from agent.build.builder.cache.steps import BuildCache
 from agent.images.image import Image
 from agent.images.manifest import parse_config
 from agent.images.new_image import Draft, ImageMaker, image_config
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.platforms import Platform
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.callers import acting_as

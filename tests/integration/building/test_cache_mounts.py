@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.cache_pruning import PruneRules
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.pruning import PruneRules
 from shoal.common.clock import SystemClock
 from shoal.model.dockerfile.run_options import Sharing
 

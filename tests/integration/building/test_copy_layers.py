@@ -14,17 +14,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.build.builder import copy_layers, layer_split, sources
-from agent.build.builder.cache import BuildCache
+from agent.build.builder import copy_layers, layer_split
+from agent.build.builder.cache.remote_cache import CachedImage, RemoteCache
+from agent.build.builder.cache.steps import BuildCache
 from agent.build.builder.copy_layers import CopyLayers
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.mounted_image import mount_layers
-from agent.build.builder.remote_cache import CachedImage, RemoteCache
-from agent.images.from_records import is_next_step
+from agent.build.builder.sources import files as sources
 from agent.images.image import Image
 from agent.images.layer_archives import read_chunks
 from agent.images.manifest import parse_config
 from agent.images.new_image import ImageMaker
+from agent.images.on_disk.from_records import is_next_step
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument, ResourceExhausted

@@ -10,8 +10,8 @@ from typing import Any
 import grpc
 import pytest
 
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.sources import combined_digest, find_sources
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.sources.files import combined_digest, find_sources
 from agent.build.buildkit import client_session
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.kept_contexts import KeptContexts

@@ -11,11 +11,11 @@ import grpc
 import msgspec
 import pytest
 
-from agent.build.builder import sources
-from agent.build.builder.cache_mounts import CacheMounts
-from agent.build.builder.cache_pruning import LOCAL_SOURCE
-from agent.build.builder.source_reader import Origin, SourceReader
-from agent.build.builder.sources import Source, combined_digest, find_sources
+from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.pruning import LOCAL_SOURCE
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources.files import Source, combined_digest, find_sources
+from agent.build.builder.sources.source_reader import Origin, SourceReader
 from agent.build.buildkit.file_sync import FileTransfer
 from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.runtime.oci.pidfd import boot_id

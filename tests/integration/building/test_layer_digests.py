@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from agent.build.builder import sources
-from agent.build.builder.known_files import KnownFile, LayerDigests
 from agent.build.builder.mounted_image import mount_layers
-from agent.build.builder.source_reader import Origin, SourceReader
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources.known_files import KnownFile, LayerDigests
+from agent.build.builder.sources.source_reader import Origin, SourceReader
 from agent.disk.overlay_attributes import OPAQUE
 
 pytestmark = pytest.mark.root

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.build.builder.cache import BuildCache
-from agent.build.builder.manager_caches import ManagerCaches
-from agent.build.builder.step_keys import OwnSteps
+from agent.build.builder.cache.manager_caches import ManagerCaches
+from agent.build.builder.cache.step_keys import OwnSteps
+from agent.build.builder.cache.steps import BuildCache
 from agent.images.image import Image
 from agent.images.new_image import ImageMaker
 from agent.images.other_hosts import OtherHosts

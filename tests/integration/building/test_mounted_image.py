@@ -9,11 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from agent.build.builder import mounted_image, sources
+from agent.build.builder import mounted_image
 from agent.build.builder.copy_layers import copy_files
 from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.mounted_image import MountedImage
-from agent.build.builder.sources import Source
+from agent.build.builder.sources import files as sources
+from agent.build.builder.sources.files import Source
 from agent.disk import overlay_attributes
 from agent.engine.files import copy_program
 from agent.images.new_image import Draft, ImageMaker

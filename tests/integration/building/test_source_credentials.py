@@ -10,10 +10,10 @@ from unittest.mock import patch
 import pytest
 from typing_extensions import override
 
-from agent.build.builder import http_sources
 from agent.build.builder.build_client import NoBuildClient
-from agent.build.builder.git_context import GitRepository, check_out
-from agent.build.builder.source_credentials import git_authorization, http_authorization
+from agent.build.builder.sources import http_sources
+from agent.build.builder.sources.git_context import GitRepository, check_out
+from agent.build.builder.sources.source_credentials import git_authorization, http_authorization
 from shoal.common.linux.process_files import process_file
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 

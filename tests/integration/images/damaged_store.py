@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from agent.disk.state_files import StateFiles
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.host.damaged_files import DamagedFiles

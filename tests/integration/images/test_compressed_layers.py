@@ -17,10 +17,10 @@ from agent.disk.layer_writer import GZIP_HEADER, deflate_block
 from agent.images.image import Image
 from agent.images.manifest_formats import ManifestFormat
 from agent.images.new_image import ImageMaker
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry import content_encoding
 from agent.images.registry.content_encoding import encoded
 from agent.images.registry.endpoints import Peers
-from agent.images.settings import ImageSettings
 from agent.images.single_image_archive import packed_image
 from agent.images.store import ImageStore
 from shoal.common.aio.concurrent import run_all

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.push import Pusher
 from agent.images.registry.endpoints import Peers
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from agent.images.trust.cosign import CosignVerifier
 from agent.images.trust.policy import SigstoreSigned

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.push import Pusher
 from agent.images.registry.endpoints import RegistrySettings
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.credential_helper_client import ask_helper

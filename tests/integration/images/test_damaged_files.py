@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.build.builder.known_files import LayerDigests
+from agent.build.builder.sources.known_files import LayerDigests
 from agent.image_cleanup.garbage_collection import removable_images
-from agent.images.blobs import LostBlob
+from agent.images.on_disk.blobs import LostBlob
 from agent.images.sharing import whole_digest
 from agent.images.trust.signatures import Evidence
 from agent.runtime.oci import rootfs

@@ -2,8 +2,8 @@
 
 import pytest
 
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.endpoints import Peers
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from tests.file_damage import DAMAGES

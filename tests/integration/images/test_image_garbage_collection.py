@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.cache.mounts import CacheMounts
 from agent.engine.events import EventBus
 from agent.image_cleanup.garbage_collection import (
     CACHE_AGE,
@@ -14,7 +14,7 @@ from agent.image_cleanup.garbage_collection import (
     disk_usage_percent,
 )
 from agent.image_cleanup.removal import ImageRemoval
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar
 from tests.unit.shoal.common.trusted import FixedClock

@@ -9,11 +9,12 @@ from unittest.mock import Mock
 import pytest
 
 from agent.disk.overlay_attributes import OPAQUE
-from agent.images import layers, repair, store
-from agent.images.blobs import BlobStore, LostBlob
+from agent.images import repair, store
 from agent.images.new_image import Draft, ImageMaker
+from agent.images.on_disk import layers
+from agent.images.on_disk.blobs import BlobStore, LostBlob
+from agent.images.on_disk.suspects import FAILURES, Suspect
 from agent.images.repair import ImageRepair
-from agent.images.suspects import FAILURES, Suspect
 from shoal.common.clock import SystemClock
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux import libc

@@ -11,7 +11,7 @@ import pytest
 
 from agent.images.image import Progress
 from agent.images.manifest import DOCKER_CONFIG, DOCKER_LAYER, DOCKER_LIST, DOCKER_MANIFEST
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument

@@ -5,7 +5,7 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.image_cleanup.old_build_caches import MAX_AGE, OldBuildCaches
 from shoal.common.clock import SystemClock
 from tests.integration.images.test_image_garbage_collection import Host

@@ -11,10 +11,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from agent.images import layers
 from agent.images.new_image import ImageMaker
+from agent.images.on_disk import layers
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.project_files import holds_project_files, store_files, unpacked_files
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, is_uploaded

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from agent.images.image import Progress
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.sharing import is_part_of, offered_digest
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock

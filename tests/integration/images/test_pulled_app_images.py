@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from agent.cluster import image_fetching
-from agent.cluster.image_fetching import NodeImages
+from agent.cluster.tasks import image_fetching
+from agent.cluster.tasks.image_fetching import NodeImages
 from agent.engine.events import EventBus
 from agent.image_cleanup.old_app_images import OldAppImages
 from agent.image_cleanup.removal import ImageRemoval

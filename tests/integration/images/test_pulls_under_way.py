@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.endpoints import Endpoint, Peers
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from tests.integration.agent.cluster import Lab

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from agent.images.image import Origin, Progress
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.push import Pusher
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.registry.login import login
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import NotFound, Unauthenticated, Unavailable

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from agent.images.image import Progress
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.connection import open_session
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import NotFound, ResourceExhausted, Unavailable

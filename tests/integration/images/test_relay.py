@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from yarl import URL
 
 from agent.api.images.relay import READER_HEADER
-from agent.cluster.image_fetching import NodeImages
+from agent.cluster.tasks.image_fetching import NodeImages
 from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.endpoints import Endpoint, Peers, RegistrySettings
 from agent.images.registry.errors import RegistryError

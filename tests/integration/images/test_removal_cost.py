@@ -6,12 +6,12 @@ from unittest.mock import Mock
 import pytest
 
 from agent.images import manifest
-from agent.images.catalog import ImageRecord
-from agent.images.catalog_file import CatalogFile
-from agent.images.content import ImageContent
 from agent.images.image import Image, ImageConfig
 from agent.images.new_image import ImageMaker
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.catalog import ImageRecord
+from agent.images.on_disk.catalog_file import CatalogFile
+from agent.images.on_disk.content import ImageContent
+from agent.images.on_disk.settings import ImageSettings
 from shoal.common.clock import SystemClock
 from shoal.common.host.damaged_files import DamagedFiles
 from tests.integration.building.test_cache import content, step

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from yarl import URL
 
 from agent.api.images.sharing import ImageSharingHandlers
-from agent.images.blobs import BlobStore
 from agent.images.image import Image
+from agent.images.on_disk.blobs import BlobStore
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.read_access import ReadAccess
 from agent.images.registry.endpoints import Endpoint, Peers
-from agent.images.settings import ImageSettings
 from agent.images.sharing import offered_digest, required_digest
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock

@@ -7,8 +7,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.endpoints import RegistrySettings
-from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from agent.images.trust.lookaside import find_base
 from shoal.common.clock import SystemClock

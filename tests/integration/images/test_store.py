@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from agent.images.layers import LayerLimits
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.layers import LayerLimits
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.linux import libc

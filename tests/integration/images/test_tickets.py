@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from agent.images.pull.shared_pulls import PartialImage
 from agent.images.read_access import ReadAccess
 from agent.images.registry.endpoints import Endpoint, Peers
-from agent.images.shared_pulls import PartialImage
 from agent.images.store import ImageStore
 from manager.agents.connector import AgentConnection
 from manager.ca.authority import ClusterAuthority

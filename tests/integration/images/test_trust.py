@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.images.settings import ImageSettings
+from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import NotFound, PermissionDenied

@@ -14,11 +14,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from agent.images import layers, unpacker
-from agent.images.blobs import BlobStore
-from agent.images.damage_reports import DamageReports
-from agent.images.layers import LayerLimits, LayerStore
+from agent.images import unpacker
 from agent.images.manifest import Descriptor
+from agent.images.on_disk import layers
+from agent.images.on_disk.blobs import BlobStore
+from agent.images.on_disk.damage_reports import DamageReports
+from agent.images.on_disk.layers import LayerLimits, LayerStore
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.model.errors import InvalidArgument
 from tests.unit.agent.images.crafting import entry, folder, packed, sha, tar

@@ -13,7 +13,7 @@ import pytest
 from agent.ingress.hang_watch import Patience
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.route_applier import MOUNTED, RouteApplier, Wanted
-from agent.network.tcp_activity import unanswered_peers
+from agent.network.connections.tcp_activity import unanswered_peers
 from shoal.model.spec.service import ServiceSpec
 from tests.integration.ingress.test_traefik import Traefik, backend, routed, started
 from tests.polling import until

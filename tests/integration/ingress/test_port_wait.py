@@ -12,11 +12,11 @@ from typing import Any, cast
 
 import pytest
 
-from agent.engine import port_wait
 from agent.engine.container import Container
 from agent.engine.health.health_check import Health
-from agent.engine.port_wait import PortWait
-from agent.network.listening_sockets import Listener, listens_only_locally
+from agent.engine.tasks import port_wait
+from agent.engine.tasks.port_wait import PortWait
+from agent.network.connections.listening_sockets import Listener, listens_only_locally
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.stored_causes import Why, parse_cause

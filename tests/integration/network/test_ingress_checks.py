@@ -62,7 +62,7 @@ def process_in(netns: str):
 async def site(networks: Networks, monkeypatch) -> AsyncIterator[Site]:
     monkeypatch.setattr("agent.ingress.check_history.FAILING_SECONDS", 0)
     monkeypatch.setattr("agent.ingress.check_history._MIN_FAILURES", 1)
-    monkeypatch.setattr("agent.network.half_open._PAUSES", (0.05, 0.25))
+    monkeypatch.setattr("agent.network.connections.half_open._PAUSES", (0.05, 0.25))
     proxy = await networks["a"].attach("proxy", ON_GWBRIDGE)
     route_through_gateway(proxy.netns_path, proxy.first)
     tasks = {host: await networks[host].attach("task", ON_GWBRIDGE) for host in "ab"}

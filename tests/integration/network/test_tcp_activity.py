@@ -11,9 +11,9 @@ from ipaddress import ip_address
 import pytest
 from msgspec.structs import replace
 
-from agent.engine.connection_draining import RequestsInProgress
-from agent.engine.undelivered_data import TcpTables
-from agent.network.tcp_activity import Connection, connections_of, reset
+from agent.engine.lifecycle.undelivered_data import TcpTables
+from agent.engine.tasks.connection_draining import RequestsInProgress
+from agent.network.connections.tcp_activity import Connection, connections_of, reset
 from tests.polling import eventually
 
 pytestmark = pytest.mark.root

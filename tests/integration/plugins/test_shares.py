@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.api.host_paths import path_states
+from agent.api.checks.host_paths import path_states
 from agent.plugins import mount_children
 from agent.plugins.shares import BoundPath, ShareNotMounted
 from shoal.common.linux import libc

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from agent.runtime.oci.request import User
 from agent.runtime.oci.rootfs import (
     block_device,
     create_workdir,
@@ -19,6 +18,7 @@ from agent.runtime.oci.rootfs import (
     unmount,
     unmount_others,
 )
+from agent.runtime.oci.spec.request import User
 from shoal.model.errors import InvalidArgument
 
 pytestmark = pytest.mark.root

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from agent.engine.stats_and_top import top
+from agent.engine.queries.stats_and_top import top
 from agent.runtime.runtime import Runtime
 from tests.containers import make_container, make_record
 

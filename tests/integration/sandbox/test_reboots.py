@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.cluster.machine_reboot import reboot_machine
+from agent.cluster.machine.reboot import reboot_machine
 from shoal.common.host.boots import host_boot_id, is_sandbox_host
 from shoal.common.linux.libc import CAP_SYS_BOOT
 from tests.integration.sandbox.test_sandbox import (  # noqa: F401 - fixtures

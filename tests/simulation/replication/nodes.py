@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.running_node import ClusterAgent
 from agent.replication import decider
 from agent.replication.copy import Environment
 from agent.replication.data_path import CHUNK

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.cluster.journal import NO_STAMP, Entry, Journal
+from agent.cluster.tasks.task_journal import NO_STAMP, Entry, Journal
 from agent.disk.state_files import StateFiles
 from agent.engine import monitor_files, records
 from agent.engine.container import Directories

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from agent.cluster.session import Description, Session
-from agent.cluster.status_report import Reports
+from agent.cluster.session.manager_session import Description, Session
+from agent.cluster.session.status_report import Reports
 from proto import dispatcher_pb2
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Unavailable

@@ -6,7 +6,7 @@ import pytest
 
 from agent.ingress.stalled_clients import multiplexed_servers, stalled_clients
 from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, flags_with
-from agent.network.tcp_activity import Connection
+from agent.network.connections.tcp_activity import Connection
 from shoal.model.ingress.delivery import Routing
 
 

@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from agent.backups.databases.detection import DATABASES
+from agent.engine.creation.image_defaults import merge
+from agent.engine.creation.usable_defaults import usable_defaults
 from agent.engine.health import health_check
-from agent.engine.image_defaults import merge
 from agent.engine.mounts.requests import requested_mounts
-from agent.engine.usable_defaults import usable_defaults
 from manager.apps.plan.databases.servers import server_of
 from shoal.model.api.image_launch import ImageLaunch
 from shoal.model.apps.member_groups import member_groups

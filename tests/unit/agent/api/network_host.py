@@ -16,7 +16,7 @@ from agent.api.networks.local_networks import LocalNetworks
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_index import Registry
 from agent.engine.events import EventBus
-from agent.engine.local_networks import HostNetworks, predefined_network_id
+from agent.engine.networks.local_networks import HostNetworks, predefined_network_id
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork
 from shoal.common.clock import SystemClock

@@ -10,7 +10,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.quorum import HostQuorum, ManagerContact
 from shoal.model.errors import Unavailable
-from tests.unit.agent.api.test_remote_containers import Node
+from tests.unit.agent.api.containers.test_remote_containers import Node
 
 
 async def told(call: Call) -> web.StreamResponse:

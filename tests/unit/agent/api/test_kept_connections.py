@@ -17,7 +17,7 @@ from shoal.common.engine_http.response_parser import BodyDecoder, parse_head
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import UnixClient
-from tests.unit.agent.api.test_remote_containers import Node
+from tests.unit.agent.api.containers.test_remote_containers import Node
 
 LARGE = 40 << 20
 PATIENCE = 20

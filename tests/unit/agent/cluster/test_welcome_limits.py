@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from agent.cluster.cluster_agent import welcome_limits
+from agent.cluster.running_node import welcome_limits
 from manager.orchestration.nodes.node_health import grace_period
 
 

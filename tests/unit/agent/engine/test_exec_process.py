@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from agent.engine.bundle_preparation import ROOT, BundlePreparer, HostFeatures
 from agent.runtime.oci import rootfs
-from agent.runtime.oci.process_spec import ExecRequest
+from agent.runtime.oci.spec.process_spec import ExecRequest
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
 from tests.containers import make_container, make_record

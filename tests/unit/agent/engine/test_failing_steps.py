@@ -14,17 +14,17 @@ from unittest.mock import Mock
 import pytest
 
 from agent.engine import records
-from agent.engine.adoption import Adoption
 from agent.engine.container_index import Registry
-from agent.engine.container_remove import ContainerRemover
-from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
 from agent.engine.leftovers import Resource
-from agent.engine.lifecycle import Lifecycle
+from agent.engine.lifecycle.adoption import Adoption
+from agent.engine.lifecycle.commands import Lifecycle
+from agent.engine.lifecycle.container_remove import ContainerRemover
+from agent.engine.lifecycle.container_start import ContainerStarter
+from agent.engine.lifecycle.retries import Retries
+from agent.engine.lifecycle.run_resources import RunResources, resource_table
 from agent.engine.records import MountPoint
 from agent.engine.replicated_volumes import ReplicatedVolumes
-from agent.engine.retries import Retries
-from agent.engine.run_resources import RunResources, resource_table
 from agent.network.desired_state import Endpoint
 from agent.runtime.runtime import AdoptedContainer, Exit
 from agent.runtime.task_controller import RuntimeFailure

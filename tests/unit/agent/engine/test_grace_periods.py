@@ -14,7 +14,7 @@ from agent.engine import records
 from agent.engine.container import Container
 from agent.engine.events import EventBus
 from agent.engine.grace_periods import spare_seconds
-from agent.engine.lifecycle import Lifecycle
+from agent.engine.lifecycle.commands import Lifecycle
 from agent.runtime.runtime import Exit
 from shoal.common.clock import monotonic
 from shoal.model.container import ContainerConfig

@@ -13,19 +13,19 @@ from msgspec.structs import replace
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine import task_containers
-from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
-from agent.engine.container_remove import ContainerRemover
-from agent.engine.container_start import ContainerStarter
-from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
 from agent.engine.events import EventBus
-from agent.engine.lifecycle import Lifecycle
+from agent.engine.lifecycle.background_tasks import BackgroundTasks
+from agent.engine.lifecycle.commands import Lifecycle
+from agent.engine.lifecycle.container_remove import ContainerRemover
+from agent.engine.lifecycle.container_start import ContainerStarter
+from agent.engine.lifecycle.retries import Retries
 from agent.engine.restart_counts import RestartCounts
-from agent.engine.retries import Retries
-from agent.engine.slow_starts import SlowStarts
-from agent.engine.task_images import ImagePuller
+from agent.engine.tasks.controller import Credentials, EngineController
+from agent.engine.tasks.slow_starts import SlowStarts
+from agent.engine.tasks.task_images import ImagePuller
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task.manager import TaskManager

@@ -7,7 +7,7 @@ from agent.ingress.check_history import (
     Check,
     CheckHistory,
 )
-from agent.network.half_open import Answer
+from agent.network.connections.half_open import Answer
 from shoal.model.api.ingress_checks import Step
 from tests.builders import at
 

@@ -14,8 +14,8 @@ from urllib.parse import quote
 import msgspec
 import pytest
 
-from agent.engine import request_validation
-from agent.engine.container_create import config_of
+from agent.engine.creation import request_validation
+from agent.engine.creation.container_create import config_of
 from agent.engine.limits import Machine
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.error_statuses import status_of

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from agent.engine.task_to_container import attachments_of
+from agent.engine.tasks.task_to_container import attachments_of
 from manager.apps.compose.conversion import convert
 from manager.apps.files.edits import converted
 from manager.apps.intents.edit import edit_intent

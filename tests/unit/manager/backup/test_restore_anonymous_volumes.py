@@ -6,7 +6,7 @@ A service whose anonymous volume is lost waits for it.
 import pytest
 from msgspec.structs import replace
 
-from agent.cluster.restored_claims import with_lost_claims_marked
+from agent.cluster.tasks.restored_claims import with_lost_claims_marked
 from manager.backup.cluster_restore.report import notes
 from manager.backup.volumes.restore_targets import is_homeless, targets_of
 from manager.dispatcher.assignments.volumes import assigned_volumes

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.assignments import NOTHING, merge
+from agent.cluster.session.assignments import NOTHING, merge
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.assignments.builder import DecryptedSecrets
 from manager.operations.operations import RandomSources

@@ -9,7 +9,7 @@ import pytest
 
 from agent.api.cluster import NOT_IN_SWARM, WORKER
 from agent.engine.events import EventBus
-from agent.engine.local_networks import HostNetworks
+from agent.engine.networks.local_networks import HostNetworks
 from agent.network.desired_state import GWBRIDGE, Endpoint, Interface
 from shoal.common.clock import SystemClock
 from shoal.model.assignment import (

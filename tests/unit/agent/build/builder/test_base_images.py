@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 from agent.build.builder.base_images import BaseImages
 from agent.build.builder.request import BuildRequest
 from agent.images.image import Image, ImageConfig
-from agent.images.name_guard import NameGuard
+from agent.images.on_disk.name_guard import NameGuard
 
 
 class _Trust:

@@ -15,7 +15,7 @@ from agent.runtime.oci.cdi import (
     edits_for,
     read_devices,
 )
-from agent.runtime.oci.request import User
+from agent.runtime.oci.spec.request import User
 from shoal.model.container import DeviceRequest
 from shoal.model.errors import InvalidArgument
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from agent.cluster.assignments import merge
+from agent.cluster.session.assignments import merge
 from manager.dispatcher.assignments.builder import difference
 from manager.dispatcher.assignments.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.dispatcher.messages import encode_difference, encoded_port

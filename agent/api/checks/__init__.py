@@ -1,0 +1,1 @@
+"""Routes at which a manager asks what this host has or can do."""

@@ -1,0 +1,1 @@
+"""The routes of containers: their lifecycle, files, output and ports."""

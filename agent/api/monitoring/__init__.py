@@ -1,0 +1,1 @@
+"""The routes of this host's usage, metrics, traffic and log search."""

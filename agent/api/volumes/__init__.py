@@ -1,0 +1,1 @@
+"""The routes of volumes, and of their backups and copies."""

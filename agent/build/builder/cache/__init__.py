@@ -1,0 +1,1 @@
+"""The build cache: keys of steps, cache mounts, remote caches and pruning."""

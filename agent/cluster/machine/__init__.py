@@ -1,0 +1,1 @@
+"""The machine under this node: its boot, its identity, and orderly reboots."""

@@ -1,0 +1,1 @@
+"""Makes a container from a request: checks, defaults, name and record."""

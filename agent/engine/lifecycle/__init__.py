@@ -1,0 +1,1 @@
+"""Starts, stops, restarts and removes containers, and adopts them after a restart."""

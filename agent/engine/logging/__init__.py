@@ -1,0 +1,1 @@
+"""Connects a container's output to its log driver."""

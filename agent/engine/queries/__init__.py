@@ -1,0 +1,1 @@
+"""Answers `docker ps`, `inspect`, `stats` and `top`."""

@@ -1,0 +1,1 @@
+"""Runs Swarm's tasks as containers of the engine."""

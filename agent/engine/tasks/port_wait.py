@@ -1,0 +1,147 @@
+"""Delays ingress traffic to a starting task until its ports accept connections.
+
+The wait never stops a container: it reports its reason, and the deploy or the update decides.
+Outside an update there is no version to roll back to, so the task runs anyway after a timeout,
+unless it may be importing or migrating data.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from agent.engine.container import Container
+from agent.network.connections.listening_sockets import Listener, tcp_listeners
+from shoal.common.clock import monotonic
+from shoal.model.assignment import RoutedPorts
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.ingress.port_readiness import IMAGE_PORT, closed_port_message, default_port
+from shoal.model.stored_causes import Why
+
+_log = structlog.get_logger(__name__)
+
+_CONNECT_SECONDS = 1.0
+_SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
+_LISTING_PAUSE = 0.1
+"""Listing sockets costs far more than connecting to one."""
+_SILENT_SECONDS = 3.0
+_FURTHER_PORTS_SECONDS = 20.0
+"""Timeout for the other ports once one routed port is open; a route may be unused."""
+_LIMITS = {
+    Why.NOT_LISTENING: 360.0,
+    Why.OTHER_PORT: 150.0,
+    Why.OTHER_ADDRESS: 150.0,
+}
+"""Timeouts outside an update. They exceed a deploy's timeout, so that a first deploy fails."""
+_MAX_NAMED = 8
+
+
+class PortWait:
+    """Waits for a starting task's ports to open; `routed` returns its current ports.
+
+    Attributes:
+        reason: why it is still waiting; empty during the first seconds.
+    """
+
+    def __init__(
+        self,
+        routed: Callable[[], RoutedPorts | None],
+        now: Callable[[], float] = monotonic,
+    ) -> None:
+        self._routed = routed
+        self._now = now
+        self._began = now()
+        self._first_open = math.inf
+        self._shortest_pause = _SHORTEST_PAUSE
+        self._accepted: set[int] = set()
+        self.reason = ""
+
+    async def pause(self) -> None:
+        """Sleep until the next check is due."""
+        age = self._now() - self._began
+        await asyncio.sleep(
+            min(max(age * _PAUSE_PER_AGE, self._shortest_pause), _LONGEST_PAUSE)
+        )
+
+    async def is_over(
+        self, container: Container, addresses: Sequence[str], *, may_start_slowly: bool = False
+    ) -> bool:
+        """Check the ports once; return whether the wait is over.
+
+        The container must be running, and healthy if it has a check. `addresses` are the task's
+        IP addresses; without any, the ingress cannot reach it.
+        """
+        routed = self._routed()
+        if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
+            return True
+        ports = {_resolved(port, container) for port in routed.ports} - {0}
+        age, health = self._now() - self._began, container.health
+        if health is None and age < routed.listens_within:
+            self._shortest_pause = _LISTING_PAUSE
+            listeners = await asyncio.to_thread(tcp_listeners, container.state.pid)
+            return not all(listener.address.is_loopback for listener in listeners)
+        is_checked = health is not None and not health.is_early
+        # List them before connecting: a listener that appears in between would look
+        # unreachable.
+        listeners = []
+        if age >= _SILENT_SECONDS or is_checked:
+            listeners = await asyncio.to_thread(tcp_listeners, container.state.pid)
+        for port in sorted(ports - self._accepted):
+            if await _accepts(address, port):
+                self._accepted.add(port)
+                self._first_open = min(self._first_open, self._now())
+        if not (closed := ports - self._accepted):
+            return True
+        if routed.host_address:  # the other listeners are the host's
+            listeners = [listener for listener in listeners if listener.port in closed]
+        port, cause, named = _diagnosis(sorted(closed), listeners)
+        message = closed_port_message(port, cause, named[:_MAX_NAMED])
+        self.reason = message if age >= _SILENT_SECONDS else ""
+        is_late = age >= _LIMITS[cause] and not may_start_slowly
+        if not self._gives_up(
+            cause, is_late=is_late, in_update=routed.in_update, is_checked=is_checked
+        ):
+            return False
+        _log.warning("task runs with a closed port", container=container.id, reason=message)
+        return True
+
+    def _gives_up(
+        self, cause: Why, *, is_late: bool, in_update: bool, is_checked: bool
+    ) -> bool:
+        """Whether to stop waiting for a closed port and let the task run anyway."""
+        if in_update and cause is Why.OTHER_ADDRESS:
+            return False
+        if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:
+            return True
+        return is_late and not in_update
+
+
+def _diagnosis(
+    closed: Sequence[int], listeners: Sequence[Listener]
+) -> tuple[int, Why, list[str]]:
+    for port in closed:
+        if own := [str(listener) for listener in listeners if listener.port == port]:
+            return port, Why.OTHER_ADDRESS, own
+    cause = Why.OTHER_PORT if listeners else Why.NOT_LISTENING
+    return closed[0], cause, [str(listener) for listener in listeners]
+
+
+def _resolved(port: int, container: Container) -> int:
+    if port != IMAGE_PORT:
+        return port
+    exposed = (key.removesuffix("/tcp") for key in container.record.config.exposed_ports)
+    return default_port(
+        [number for number in map(parse_integer, exposed) if number is not None]
+    )
+
+
+async def _accepts(address: str, port: int) -> bool:
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.create_connection(asyncio.Protocol, address, port)
+    except OSError:
+        return False
+    transport.close()
+    return True

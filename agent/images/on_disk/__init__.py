@@ -1,0 +1,1 @@
+"""The images that this host has: their names, blobs and unpacked layers."""

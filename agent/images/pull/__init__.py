@@ -1,0 +1,1 @@
+"""Downloads an image from its registry, and shares the download with other nodes."""

@@ -1,0 +1,1 @@
+"""Reads and tests the TCP connections of containers."""

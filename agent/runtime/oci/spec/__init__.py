@@ -1,0 +1,1 @@
+"""Builds the OCI runtime configuration of a container, with Docker's defaults."""

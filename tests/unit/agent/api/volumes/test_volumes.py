@@ -1,0 +1,58 @@
+"""Volumes that mount something else, such as an NFS export."""
+
+from collections import Counter
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import aiohttp
+import pytest
+
+from agent.api.system import SystemHandlers
+from agent.api.volumes import handlers as volumes
+from agent.disk.tree_sizes import TreeSizes
+from agent.engine.engine import Engine
+from agent.volumes.local_driver import Volumes
+from shoal.common.clock import SystemClock
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.damaged_files import DamagedFiles
+from tests.containers import make_plugins
+
+
+@pytest.fixture
+def engine(tmp_path: Path) -> Engine:
+    kept = Volumes(tmp_path / "volumes", SystemClock())
+    kept.ensure("own")
+    kept.ensure("far", options={"type": "nfs", "o": "addr=192.0.2.1", "device": ":/"})
+    return cast(
+        "Engine",
+        SimpleNamespace(
+            volumes=kept,
+            registry=(),
+            damaged_files=DamagedFiles(tmp_path, tmp_path),
+            plugins=make_plugins(tmp_path),
+            sizes=TreeSizes(),
+            users_of=lambda _: (),
+            volume_users=Counter,
+            events=SimpleNamespace(publish=lambda *_: None),
+        ),
+    )
+
+
+async def test_volumes_with_options_are_neither_measured_nor_pruned(
+    engine: Engine, tmp_path: Path
+) -> None:
+    clock, router = SystemClock(), Router()
+    router.bind_all(volumes.VolumeHandlers(engine, clock))
+    nothing = cast("Any", None)
+    router.bind_all(SystemHandlers(engine, nothing, nothing, nothing, nothing, clock))
+    connector = aiohttp.UnixConnector(str(tmp_path / "s"))
+    async with EngineServer(router) as server, aiohttp.ClientSession(connector=connector) as us:
+        await server.serve_unix(tmp_path / "s")
+        async with us.get("http://d/system/df?type=volume") as answer:
+            assert [volume["Name"] for volume in (await answer.json())["Volumes"]] == ["own"]
+        async with us.post("http://d/volumes/prune", params={"filters": '{"all":["1"]}'}) as it:
+            assert (await it.json())["VolumesDeleted"] == ["own"]
+        async with us.get("http://d/volumes") as answer:
+            assert [volume["Name"] for volume in (await answer.json())["Volumes"]] == ["far"]
