@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.host.config import HostConfig
-from shoal.model import state_records
+from shoal.model.nodes import state_records
 
 
 class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):

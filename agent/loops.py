@@ -16,7 +16,7 @@ from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.host.package_builds import is_on_trial
+from shoal.common.host.service.package_builds import is_on_trial
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.errors import ClusterError, first_of

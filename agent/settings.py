@@ -30,8 +30,8 @@ from shoal.common.host.log_limit import log_limit
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.random_values import new_hex_id
-from shoal.model import state_records
-from shoal.model.resources import parse_generic_resources
+from shoal.model.nodes import state_records
+from shoal.model.services.resources import parse_generic_resources
 
 _log = structlog.get_logger(__name__)
 

@@ -71,8 +71,8 @@ from shoal.common.linux.background_work import ranking_work_below
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import SystemIds, random_bytes
-from shoal.model.api import docker_routes
-from shoal.model.backup import HostState
+from shoal.model.api.routes import docker_routes
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import NotFound, Unavailable, first_of
 from shoal.model.spec.cluster import InitRequest
 

@@ -14,7 +14,7 @@ from zipfile import ZipFile
 
 from shoal import __version__
 from shoal.cli.distribution.debian_package import build_package
-from shoal.model.node_platforms import architecture_of
+from shoal.model.nodes.platforms import architecture_of
 from shoal.model.releases import OLDEST_VERSION
 from shoal.model.spec.task import Platform
 from tests.e2e.cluster import ROOT, build_images

@@ -33,8 +33,8 @@ from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.swarm_ports import describe_ports
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.host_problems import OF_DISK
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable, not_a_manager
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers

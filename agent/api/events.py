@@ -22,7 +22,7 @@ from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
 from shoal.common.engine_http.versions import Version
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)

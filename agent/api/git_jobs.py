@@ -11,7 +11,7 @@ from agent.git.output import JobOutput
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import git_routes
+from shoal.model.api.routes import git_routes
 from shoal.model.git.jobs import GitJob
 
 

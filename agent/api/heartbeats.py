@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.call import Stream
-from shoal.model.volume_jobs import HEARTBEAT_SECONDS
+from shoal.model.backups.volume_jobs import HEARTBEAT_SECONDS
 
 
 @asynccontextmanager

@@ -7,8 +7,8 @@ from aiohttp import web
 
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.reboots import RebootCheck, RebootOrder
+from shoal.model.api.routes import shoal_routes
 from shoal.model.shutdowns import MachineReport
 
 

@@ -6,8 +6,8 @@ from agent.cluster.join_and_leave import JoinAndLeave
 from agent.mesh.host_mesh import Mesh
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import MeshHostOptions, MeshMembership
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.validate.mesh import canonical_options, check_membership
 

@@ -4,7 +4,7 @@ from aiohttp import web
 
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import Unimplemented
 
 

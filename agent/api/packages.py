@@ -9,8 +9,8 @@ from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.host.own_files import PACKAGE_CACHE, pack_wheel, source_digest
-from shoal.model.api import shoal_routes
 from shoal.model.api.packages import ARCHITECTURES, WHEEL, HostPackages, package_name
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument, NotFound
 
 _CHUNK = 1 << 20

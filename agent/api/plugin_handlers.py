@@ -22,10 +22,10 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth
-from shoal.model.plugins import PluginCopy, Privilege
+from shoal.model.nodes.plugins import PluginCopy, Privilege
 
 _CHUNK = 1 << 18
 

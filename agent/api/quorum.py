@@ -13,10 +13,10 @@ from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.host.raft_log_file import read_commit
+from shoal.common.host.programs.raft_log_file import read_commit
 from shoal.common.host.store_socket import store_socket
-from shoal.model.api import shoal_routes
 from shoal.model.api.quorum import StoreState
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Unavailable
 from shoal.model.store_health import store_damage
 

@@ -9,7 +9,7 @@ from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.host.release_files import load_member_format
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.releases import HostRelease
 
 

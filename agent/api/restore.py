@@ -16,8 +16,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
-from shoal.model.api import shoal_routes
-from shoal.model.backup import HostState
+from shoal.model.api.routes import shoal_routes
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.objects import NodeDescription, NodeReport
 

@@ -8,8 +8,8 @@ from agent.images.image import Image
 from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import git_routes
-from shoal.model.api.review_apps import ReviewFiles
+from shoal.model.api.apps.review_apps import ReviewFiles
+from shoal.model.api.routes import git_routes
 from shoal.model.errors import Conflict
 
 

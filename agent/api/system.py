@@ -35,7 +35,7 @@ from shoal.common.engine_http.versions import Version
 from shoal.common.linux.disk_space import full_disk_warning
 from shoal.common.masked_text import mask_credentials
 from shoal.common.outbound.proxies import proxy_variable
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.api.self_test import MEMORY_REMEDY
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN

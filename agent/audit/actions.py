@@ -9,7 +9,7 @@ import msgspec
 
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
-from shoal.model.api.route import Route
+from shoal.model.api.routes.route import Route
 from shoal.model.errors import InvalidArgument
 
 _NAME_PARAMETERS = ("name", "names", "fromImage", "container", "t")

@@ -14,7 +14,7 @@ import structlog
 from shoal.common.aio.pacing import paced
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, check_start
-from shoal.model.audit import Entry, Selection, bounded
+from shoal.model.access.audit import Entry, Selection, bounded
 from shoal.model.objects import EPOCH
 
 _log = structlog.get_logger(__name__)

@@ -19,8 +19,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.error_statuses import status_of
 from shoal.common.engine_http.router import BoundRoute, handles
-from shoal.model.api import docker_routes, shoal_routes
-from shoal.model.audit import SHOAL, Entries, Entry
+from shoal.model.access.audit import SHOAL, Entries, Entry
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import ClusterError
 
 _STREAM_SECONDS = 1.0

@@ -19,8 +19,8 @@ from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, forwarded_caller
 from shoal.common.linux.process_files import process_file
-from shoal.model.api.git_routes import BUILD_PATHS
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.routes.git_routes import BUILD_PATHS
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.git.reviews import REVIEW_HEADER, parse_review_header
 

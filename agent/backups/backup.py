@@ -42,8 +42,8 @@ from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
+from shoal.model.backups.volume_jobs import BackedUp, BackupJob
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
-from shoal.model.volume_jobs import BackedUp, BackupJob
 from shoal.model.volumes.snapshot_content import (
     AFTER_DUMP,
     DOUBT,

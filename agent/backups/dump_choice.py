@@ -8,9 +8,9 @@ import msgspec
 
 from agent.backups.databases.detection import DATABASES, DataDirectory
 from agent.engine.records import MountPoint
+from shoal.model.backups.volume_jobs import DumpSource
 from shoal.model.errors import FailedPrecondition
 from shoal.model.shoal_labels import DUMP_COMMAND, DUMP_PATH
-from shoal.model.volume_jobs import DumpSource
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 _REDIS_DIRECTORY = "/data"

@@ -28,8 +28,8 @@ from agent.volumes.image_content import is_empty
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.error_text import printable
+from shoal.model.backups.volume_jobs import DumpLoader
 from shoal.model.errors import Conflict, FailedPrecondition
-from shoal.model.volume_jobs import DumpLoader
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat, SnapshotContent
 
 _BEGINNING_BYTES = 4 << 20

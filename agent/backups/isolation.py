@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from agent.backups.loading_container import is_configuration, is_init_script
 from shoal.common.linux.background_work import KILLED_FIRST
+from shoal.model.backups.volume_jobs import DumpLoader
 from shoal.model.container import Mount
-from shoal.model.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.run_options import DOMAINNAME
+from shoal.model.services.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.spec.task import ContainerSpec, Limit, Privileges, ResourceRequirements
-from shoal.model.volume_jobs import DumpLoader
 
 _NANO_CPUS = 10**9
 _KEPT_OPTIONS = ("shm-size", DOMAINNAME)

@@ -32,11 +32,8 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.random_values import new_hex_id
-from shoal.model import dockerenv
 from shoal.model.assignment import AssignedTask
-from shoal.model.dockerenv import Default
-from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.volume_jobs import (
+from shoal.model.backups.volume_jobs import (
     BackedUp,
     BackupJob,
     DumpLoader,
@@ -47,6 +44,9 @@ from shoal.model.volume_jobs import (
     SwitchJob,
     Tested,
 )
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.services import dockerenv
+from shoal.model.services.dockerenv import Default
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY, DumpFormat
 
 Report = Callable[[str], None]

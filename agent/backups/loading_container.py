@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from agent.engine.tasks.task_to_container import container_of
 from agent.volumes.seeding.record import Seed
+from shoal.model.backups.volume_jobs import DumpLoader
 from shoal.model.container import ContainerCreate, LogConfig, Mount, VolumeOptions
 from shoal.model.run_options import NETWORK, PUBLISH, SERVICE_MODE
-from shoal.model.volume_jobs import DumpLoader
 
 INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
 """The official images run these on a new database. The dump has what they once created."""

@@ -36,6 +36,7 @@ from agent.images.store import ImageStore
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import background_cgroup
+from shoal.model.backups.volume_jobs import DumpLoader, RestoreJob, RestoreTestJob, Tested
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -45,7 +46,6 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.formats.units import format_size
-from shoal.model.volume_jobs import DumpLoader, RestoreJob, RestoreTestJob, Tested
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
 
 Report = Callable[[str], None]

@@ -48,10 +48,10 @@ from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments
+from shoal.model.backups.volume_jobs import DumpLoader
 from shoal.model.container import ContainerCreate, HealthConfig, Mount
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.formats.registry_auth import decode_auth
-from shoal.model.volume_jobs import DumpLoader
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 SERVER_WAIT_SECONDS = 600

@@ -19,8 +19,8 @@ from agent.engine.records import MountPoint
 from agent.engine.volume_replacement import (
     running_users,
 )
+from shoal.model.backups.volume_jobs import BackupJob
 from shoal.model.errors import Conflict, NotFound
-from shoal.model.volume_jobs import BackupJob
 from shoal.model.volumes.snapshot_content import (
     DumpFormat,
 )

@@ -18,7 +18,7 @@ from shoal.common.cluster.join_wire import CLOCK_SECONDS, joining_address
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import ClusterError
-from shoal.model.wrong_clocks import MAX_SKEW, SKEW, ClockSkew, skew_problem
+from shoal.model.problems.wrong_clocks import MAX_SKEW, SKEW, ClockSkew, skew_problem
 
 _log = structlog.get_logger(__name__)
 

@@ -14,9 +14,9 @@ from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.common.host.config import HostConfig
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.store_socket import store_socket
-from shoal.model.api.docker_routes import PING
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
+from shoal.model.api.routes.docker_routes import PING
 from shoal.model.errors import ClusterError
 
 _PAUSE_SECONDS = 15.0

@@ -20,8 +20,8 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.pki.certificates import Role, new_key_pem
 from shoal.common.pki.identity import Identity
 from shoal.model.api.mesh import MeshCandidate, MeshHostOptions, MeshMembership
-from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY, RECREATE
-from shoal.model.backup import HostState
+from shoal.model.api.routes.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY, RECREATE
+from shoal.model.cluster_backups import HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.json_names import SwarmJSON

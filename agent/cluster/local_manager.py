@@ -34,8 +34,8 @@ from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
-from shoal.model.api.shoal_routes import MANAGER_INFO
-from shoal.model.backup import HostState
+from shoal.model.api.routes.shoal_routes import MANAGER_INFO
+from shoal.model.cluster_backups import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
 from shoal.model.errors import (
     ClusterError,

@@ -20,7 +20,7 @@ from shoal.common.pki.tls import client_context
 from shoal.model.api.host_problems import advice_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
-from shoal.model.api.shoal_routes import HOST_STORE, HOST_USAGE
+from shoal.model.api.routes.shoal_routes import HOST_STORE, HOST_USAGE
 from shoal.model.assignment import ManagerAddress
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port

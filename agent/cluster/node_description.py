@@ -22,7 +22,7 @@ from shoal.model.objects import (
     NodeDescription,
     NodeReport,
 )
-from shoal.model.resources import parse_generic_resources
+from shoal.model.services.resources import parse_generic_resources
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.store_health import STORE_DOWN
 

@@ -8,7 +8,7 @@ from agent.cluster.manager_calls import ask_in_turn
 from agent.cluster.node_lifecycle import HostCluster
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
 from shoal.model.errors import ClusterError
-from shoal.model.restarts import ANNOUNCE_SECONDS
+from shoal.model.nodes.restarts import ANNOUNCE_SECONDS
 
 _log = structlog.get_logger(__name__)
 

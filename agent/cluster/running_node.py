@@ -26,7 +26,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stamp
-from shoal.model.backup import HostState
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import (
     AlreadyExists,
     ClusterError,

@@ -45,9 +45,9 @@ from agent.volumes import image_content
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
-from shoal.model.apps.project_binds import bind_path
+from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.container import BindOptions, HostConfig
-from shoal.model.linux import CAPABILITIES
+from shoal.model.services.linux import CAPABILITIES
 
 ROOT = "fs"
 

@@ -20,7 +20,7 @@ from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.problems import Severity
 from shoal.model.container import ContainerConfig, HostConfig
-from shoal.model.state_records import ANY_ID, JOURNAL
+from shoal.model.nodes.state_records import ANY_ID, JOURNAL
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from agent.engine.bundle_preparation import ROOT
 from agent.runtime.oci.rootfs import UPPER
-from shoal.model.state_records import ANY_ID
+from shoal.model.nodes.state_records import ANY_ID
 
 _MOUNTS = Path("image/overlay2/layerdb/mounts")
 _LAYERS = Path("overlay2")

@@ -13,8 +13,8 @@ import msgspec
 
 from agent.disk import state_files
 from shoal.common.linux.checked_reads import DamagedFile
-from shoal.model import state_records
-from shoal.model.dockerenv import DOCKERENV_LABEL, MAX_USERS, Users, is_old
+from shoal.model.nodes import state_records
+from shoal.model.services.dockerenv import DOCKERENV_LABEL, MAX_USERS, Users, is_old
 
 _MAX_PATHS = 2000
 _LOST = (

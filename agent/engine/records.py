@@ -29,14 +29,14 @@ from agent.network.desired_state import (
 )
 from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import replace_file
-from shoal.model import state_records
 from shoal.model.container import (
     EndpointSettings,
     EngineJSON,
     NetworkingConfig,
 )
-from shoal.model.container_record import BaseRecord, current_line
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes import state_records
+from shoal.model.nodes.container_record import BaseRecord, current_line
+from shoal.model.nodes.plugins import is_volume_plugin
 
 Status = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
 

@@ -16,8 +16,8 @@ from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
-from shoal.model.dockerenv import users_in, with_users
 from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
+from shoal.model.services.dockerenv import users_in, with_users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 Check = Callable[[], Awaitable[None]]

@@ -19,7 +19,7 @@ from agent.floating_ip.lan import (
 from agent.network.link_plan import KernelNames
 from shoal.common.clock import monotonic
 from shoal.common.cluster.host_addresses import is_floating_ip, labelled_addresses
-from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepalived
+from shoal.common.host.programs.keepalived import STATE_FILE, files_directory, find_keepalived
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.ingress.floating_ip import FloatingPlan, FloatingReport, Role
 

@@ -26,7 +26,7 @@ from agent.task_delays import report_delay
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.cluster.host_addresses import is_floating_ip
-from shoal.common.host.keepalived import find_keepalived
+from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.errors import ClusterError
 from shoal.model.ids import TaskID

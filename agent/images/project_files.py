@@ -21,7 +21,7 @@ from agent.images.unpack import PROJECT_FILES_HEADER
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.random_values import new_hex_id
-from shoal.model.apps.project_binds import CONTENT_ROOT, is_upload_name
+from shoal.model.apps.files.project_binds import CONTENT_ROOT, is_upload_name
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 

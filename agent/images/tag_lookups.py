@@ -16,7 +16,12 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock, monotonic
-from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
+from shoal.model.api.node_checks.tag_lookups import (
+    DIGEST_SECONDS,
+    LIST_SECONDS,
+    NewerTags,
+    PresentTag,
+)
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN, DEFAULT_TAG, Reference
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.formats.version_tags import is_version, newer_versions

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from agent.network.connections.half_open import Answer
-from shoal.model.api.ingress_checks import FailedCheck, IngressReport, Step
+from shoal.model.api.node_checks.ingress_checks import FailedCheck, IngressReport, Step
 
 FAILING_SECONDS = 45.0
 """With the pause before the first failed check, this makes about a minute."""

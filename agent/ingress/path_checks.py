@@ -22,7 +22,7 @@ from agent.network.peer_probe import neighbours
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
-from shoal.model.api.ingress_checks import IngressReport, Step
+from shoal.model.api.node_checks.ingress_checks import IngressReport, Step
 from shoal.model.ingress.delivery import TO_MANAGERS, Routing
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 

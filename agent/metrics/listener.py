@@ -5,7 +5,7 @@ import asyncio
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.tcp_hosts import parse_metrics_address
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 
 
 async def serve_metrics(address: str, api: Router) -> None:

@@ -11,7 +11,7 @@ from agent.plugins.client import Plugin, TlsFiles
 from shoal.common.engine_http import body
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
-from shoal.model.plugins import is_plugin_name
+from shoal.model.nodes.plugins import is_plugin_name
 
 DOCKER_FIFOS = Path("/run/docker/logging")
 _MAX_FILE_BYTES = 1 << 16

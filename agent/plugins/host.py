@@ -19,10 +19,10 @@ from agent.plugins.volume_records import VolumeRecords
 from agent.plugins.volumes import PluginVolumes
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import Clock
-from shoal.model import state_records
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS, is_log_plugin
-from shoal.model.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short_name
+from shoal.model.nodes import state_records
+from shoal.model.nodes.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short_name
 
 
 class HostPlugins:

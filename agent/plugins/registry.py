@@ -9,7 +9,7 @@ from agent.plugins import discovery
 from agent.plugins.client import Answer, Plugin, Unreachable
 from agent.plugins.kinds import VOLUME_DRIVER, check_supported
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.plugins import short_name
+from shoal.model.nodes.plugins import short_name
 
 
 class Installed(msgspec.Struct, frozen=True):

@@ -24,9 +24,9 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.linux.mountinfo import Mount, mount_containing
-from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Conflict, NotFound, Unavailable
+from shoal.model.nodes import state_records
 from shoal.model.stored_causes import Why
 from shoal.model.volumes.data_mounts import is_data_path
 

@@ -16,7 +16,7 @@ from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.access.privileges import is_host_volume
-from shoal.model.state_records import ANY_ID
+from shoal.model.nodes.state_records import ANY_ID
 from shoal.model.volumes.local_volumes import is_on_local_disk
 
 

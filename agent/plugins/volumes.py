@@ -29,7 +29,7 @@ from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
-from shoal.model.plugins import is_plugin_name, is_volume_plugin, short_name
+from shoal.model.nodes.plugins import is_plugin_name, is_volume_plugin, short_name
 
 _log = structlog.get_logger(__name__)
 

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from shoal.common.clock import monotonic
-from shoal.common.host import replication_support
-from shoal.common.host.qemu_programs import IMG, STORAGE_DAEMON, search_path
+from shoal.common.host.programs import replication_support
+from shoal.common.host.programs.qemu_programs import IMG, STORAGE_DAEMON, search_path
 from shoal.model.errors import FailedPrecondition
 
 RETEST_SECONDS = 60.0

@@ -24,8 +24,8 @@ from shoal.common.host.config import HostConfig
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
-from shoal.model.api import shoal_routes
-from shoal.model.api.route import Route
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import Route
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ids import NodeID
 

@@ -25,7 +25,7 @@ from agent.self_test.leftovers import (
 from agent.self_test.probe_program import GREETING
 from agent.self_test.steps import Step
 from shoal.common.clock import Clock
-from shoal.common.host.keepalived import find_keepalived
+from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.self_test import SelfTestStep

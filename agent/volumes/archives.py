@@ -16,8 +16,8 @@ from pathlib import Path
 from agent.disk import renames
 from shoal.common.aio.child_processes import child_process
 from shoal.common.linux.libc import sync_file_system
-from shoal.model.dockerenv import USERS_KEY, Users, format_users, parse_users
 from shoal.model.errors import FailedPrecondition
+from shoal.model.services.dockerenv import USERS_KEY, Users, format_users, parse_users
 
 _TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")
 _KEPT = ("--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*")

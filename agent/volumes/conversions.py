@@ -17,8 +17,8 @@ from agent.volumes.records import ReplicatedVolume, Volume, check_volume, write_
 from agent.volumes.seeding.record_file import RecordFile
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
-from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.services.dockerenv import with_users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _ORIGINALS = ".originals"

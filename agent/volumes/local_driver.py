@@ -41,8 +41,8 @@ from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
-from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.model.services.dockerenv import with_users
 from shoal.model.shoal_labels import OPTIONS_CHANGED
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport

@@ -12,7 +12,7 @@ from shoal.common.linux.synced_files import replace_file
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import OutdatedVolume
 from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
-from shoal.model.state_records import OUTDATED, VOLUME
+from shoal.model.nodes.state_records import OUTDATED, VOLUME
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _OPTIONS = ("type", "o", "device")

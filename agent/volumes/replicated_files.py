@@ -9,8 +9,8 @@ from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.record_file import RecordFile
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.programs import run_program
-from shoal.model.dockerenv import Users
 from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.services.dockerenv import Users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _COPY_SECONDS = 7 * 24 * 3600.0

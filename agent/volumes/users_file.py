@@ -9,7 +9,7 @@ from pathlib import Path
 
 from shoal.common.linux.checked_reads import delete_damaged, is_damage
 from shoal.common.linux.synced_files import replace_file
-from shoal.model.dockerenv import Users, after_replacement, format_users, parse_users
+from shoal.model.services.dockerenv import Users, after_replacement, format_users, parse_users
 
 _NAME = "dockerenv-users"
 _MAX_BYTES = 1 << 16

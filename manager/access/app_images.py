@@ -23,15 +23,15 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.records import AppImages
-from shoal.model.api.shoal_routes import IMAGE_ALLOW
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.api.routes.shoal_routes import IMAGE_ALLOW
+from shoal.model.apps.files.project_binds import is_uploaded
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.git.grants import scope_in
 from shoal.model.ids import NodeID
-from shoal.model.service_images import image_names
 
 T = TypeVar("T")
 

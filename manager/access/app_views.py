@@ -18,12 +18,12 @@ from manager.access.ownership import (
 from manager.access.visible_objects import VisibleObjects
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_apps, current_caller
+from shoal.model.access.audit import Entry
 from shoal.model.access.records import OF_USER
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
 from shoal.model.api.problems import OF_GIT, Problem, ProblemKind
 from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
-from shoal.model.audit import Entry
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
 

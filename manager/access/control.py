@@ -26,8 +26,8 @@ from shoal.model.access.api import (
     OidcSettings,
     Role,
 )
+from shoal.model.access.audit import Caller
 from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
-from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _LISTEN_SECONDS = 10.0

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from manager.state.view import View
 from shoal.model.access.records import AppUser
-from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.names import built_image_name
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import AppVersion, app_of

@@ -17,8 +17,8 @@ from manager.state.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.api import CODE_MINUTES, Role
+from shoal.model.access.audit import Caller, CallerKind, role_text
 from shoal.model.access.records import EndedSession, OidcProvider, User, apps_of
-from shoal.model.audit import Caller, CallerKind, role_text
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Internal, Unauthenticated
 

@@ -19,7 +19,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.git.sources import GitSource
 from shoal.model.ingress.domain_label import parse_domain
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.nodes.public_addresses import NodeAddresses
 
 # Apple's systems reject more than 825 days, even from a private CA
 _LIFETIME = timedelta(days=820)

@@ -6,8 +6,8 @@ from datetime import datetime
 from manager.access.ownership import owner_of
 from manager.operations.operations import Operations
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.settings import AppSettings, VersionSources
-from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.changes import Change, Delete
 from shoal.model.objects import Secret, Service
 

@@ -29,7 +29,8 @@ from manager.store.draft import Draft
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.access.privileges import refuse_outside
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete
@@ -38,7 +39,6 @@ from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.service_images import image_names
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.stack_labels import APP_LABEL

@@ -39,6 +39,7 @@ from shoal.common.engine_http.callers import (
     current_caller,
 )
 from shoal.model.access import privileges
+from shoal.model.access.audit import SHOAL, Caller
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
 from shoal.model.access.records import (
@@ -47,10 +48,9 @@ from shoal.model.access.records import (
     DeployerSidecar,
     PrivateRouteNames,
 )
-from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
+from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.files.project_binds import bind_path, is_uploaded, seed_images
 from shoal.model.apps.versions import app_of
-from shoal.model.apps.withheld import WithheldSettings
-from shoal.model.audit import SHOAL, Caller
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.errors import PermissionDenied

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from manager.agents.connector import AgentConnector
 from manager.state.view import View
-from shoal.model.api.git_routes import GIT_JOB
+from shoal.model.api.routes.git_routes import GIT_JOB
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID
 

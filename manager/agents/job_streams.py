@@ -11,7 +11,7 @@ from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
-from shoal.model.api.route import Route
+from shoal.model.api.routes.route import Route
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.objects import Node
 

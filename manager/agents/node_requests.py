@@ -9,7 +9,7 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.response_parser import parse_error
-from shoal.model.api.shoal_routes import VOLUME_REMOVE
+from shoal.model.api.routes.shoal_routes import VOLUME_REMOVE
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.objects import Node
 

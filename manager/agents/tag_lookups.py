@@ -8,8 +8,13 @@ from typing import TypeVar
 
 from manager.agents.node_queries import AskAgent, read_answer
 from shoal.common.engine_http.client_request import build_target
-from shoal.model.api.shoal_routes import TAG_DIGEST, TAG_VERSIONS
-from shoal.model.api.tag_lookups import DIGEST_SECONDS, LIST_SECONDS, NewerTags, PresentTag
+from shoal.model.api.node_checks.tag_lookups import (
+    DIGEST_SECONDS,
+    LIST_SECONDS,
+    NewerTags,
+    PresentTag,
+)
+from shoal.model.api.routes.shoal_routes import TAG_DIGEST, TAG_VERSIONS
 from shoal.model.ids import NodeID
 
 T = TypeVar("T")

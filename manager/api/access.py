@@ -16,7 +16,7 @@ from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.access import api
 from shoal.model.access.image_names import ImageAccess, NameChanges
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.tokens import TokenRequest
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.image_reference import parse_reference

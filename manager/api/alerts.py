@@ -9,8 +9,8 @@ from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.status import alerts_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.api.routes import shoal_routes
 
 
 class AlertHandlers:

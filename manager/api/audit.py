@@ -15,8 +15,8 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.audit import Entries, Entry
+from shoal.model.access.audit import Entries, Entry
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Node
 from shoal.model.states import NodeState

@@ -15,8 +15,8 @@ from manager.state.mesh.topology import topology_of
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, JoinPort, MemberStatus, MeshCandidate, MeshStatus
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer, MeshTopology

@@ -13,12 +13,11 @@ from manager.state.keyed_changes import delete, put
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.reboots import RebootRequest, RebootStatus
+from shoal.model.api.routes import shoal_routes
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
-from shoal.model.objects import Node
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     CANCEL_COMMAND,
     QUEUE,
     SCHEDULE,
@@ -26,6 +25,7 @@ from shoal.model.reboots import (
     RebootSchedule,
     RollingReboot,
 )
+from shoal.model.objects import Node
 
 
 class RebootHandlers:

@@ -32,13 +32,13 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.replicated_volumes import (
     MoveRequest,
     PromoteRequest,
     ReplicateRequest,
     VolumeChange,
 )
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.changes import Group
 from shoal.model.defaults import heartbeat_interval

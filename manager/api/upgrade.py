@@ -16,7 +16,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model import releases
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID

@@ -13,7 +13,7 @@ from manager.volumes import moves as volume_moves
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument

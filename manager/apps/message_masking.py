@@ -13,7 +13,7 @@ from manager.apps.history.source_history import SourceHistory
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.common.engine_http.masking import masked
+from shoal.common.engine_http.response_masking import masked
 from shoal.common.masked_text import MASK, TextMask, references
 from shoal.model.api.problems import OF_GIT, Problem
 from shoal.model.apps.settings import MAX_VALUE_BYTES, AppSettings

@@ -24,15 +24,14 @@ from shoal.model.access.records import (
     SignInLink,
     User,
 )
-from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
-from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.first_starts import FirstStarts
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
@@ -46,26 +45,33 @@ from shoal.model.apps.records import (
     VersionNote,
 )
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
+from shoal.model.apps.spec_differences import differing_fields
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
-from shoal.model.backup import LastBackup
-from shoal.model.backup_passphrases import FormerSchedule
+from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
+from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.backups.passphrases import FormerSchedule
+from shoal.model.backups.recreation import Recreation, RecreationProgress
+from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.restore_tests import RestoreTestRecord
+from shoal.model.backups.take_over import TakenOver
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
-from shoal.model.data_work import DataWork, VersionBackups
+from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import Mode, mode_of, replicas_of
-from shoal.model.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
-from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
-from shoal.model.image_checks import AppFurtherTags, AppImageChecks
-from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
-from shoal.model.leader_losses import LeaderLosses
 from shoal.model.mesh import MeshMember, MeshSettings
+from shoal.model.nodes.leader_losses import LeaderLosses
+from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -78,19 +84,13 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
-from shoal.model.rebalancing import RebalancedServices
-from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import Recreation, RecreationProgress
+from shoal.model.problems.alerts import AlertSilence
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.restore_checks import RestoreCheck
-from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
-from shoal.model.spec_differences import differing_fields
+from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
+from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.states import UpdateState
-from shoal.model.take_over import TakenOver
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.volumes.written_volumes import AppImageVolumes
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})

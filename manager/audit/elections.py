@@ -5,7 +5,7 @@ from datetime import datetime
 from manager.store import activity_log, keys
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.model.audit import SHOAL, Entry
+from shoal.model.access.audit import SHOAL, Entry
 from shoal.model.changes import Group
 from shoal.model.ids import NodeID
 

@@ -18,7 +18,7 @@ from manager.store.memory import Memory
 from manager.store.mutation import attempt
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.audit import KEPT_ENTRIES, Entry, Selection
+from shoal.model.access.audit import KEPT_ENTRIES, Entry, Selection
 from shoal.model.changes import Record
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID

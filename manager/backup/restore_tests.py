@@ -27,11 +27,11 @@ from manager.state.view import View
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreTestRequest
 from shoal.model.apps.versions import short_name
+from shoal.model.backups.restore_tests import RestoreTestRecord
+from shoal.model.backups.volume_backups import FinishedBackup
+from shoal.model.backups.volume_jobs import Tested
 from shoal.model.changes import Change, Group
 from shoal.model.errors import first_of
-from shoal.model.restore_tests import RestoreTestRecord
-from shoal.model.volume_backups import FinishedBackup
-from shoal.model.volume_jobs import Tested
 
 _log = structlog.get_logger(__name__)
 

@@ -1,6 +1,6 @@
 """Tells the places of backups apart. Pure."""
 
-from shoal.model.backup import Destination
+from shoal.model.cluster_backups import Destination
 
 
 def storage_name(destination: Destination) -> str:

@@ -8,17 +8,17 @@ from msgspec.structs import replace
 from manager.backup.storage_names import storage_name
 from manager.state.pauses import PAUSES
 from manager.state.view import View
-from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
-from shoal.model.changes import Change, Update
-from shoal.model.errors import FailedPrecondition
-from shoal.model.formats.wording import first_names, utc_text
-from shoal.model.take_over import (
+from shoal.model.backups.take_over import (
     PENDING,
     TAKE_OVER_COMMAND,
     PendingTakeOver,
     TakenOver,
     TakeOverStatus,
 )
+from shoal.model.changes import Change, Update
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
+from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import first_names, utc_text
 
 OTHER_PLACE_COMMAND = "shoal backup schedule --to PLACE"
 PAUSED = (

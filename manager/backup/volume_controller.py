@@ -38,11 +38,11 @@ from manager.volumes.moves import switching_volumes
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.data_work import DataWork
+from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
+from shoal.model.backups.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
 from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.data_work import DataWork
-from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
-from shoal.model.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
 
 AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
 HEAD_START = 5.0

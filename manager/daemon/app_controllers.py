@@ -11,21 +11,21 @@ from manager.state.replicas import may_sleep
 from manager.state.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
-from shoal.model.apps.journal import SpecJournal
+from shoal.model.apps.image_checks import DailyImageCheck
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import SCALE_LABEL
+from shoal.model.backups.take_over import PendingTakeOver
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
-from shoal.model.image_checks import DailyImageCheck
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
-from shoal.model.take_over import PendingTakeOver
-from shoal.model.volume_backups import AppRestore
 
 
 def has_autoscaling(view: View) -> bool:

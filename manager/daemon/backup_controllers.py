@@ -9,13 +9,13 @@ from manager.daemon.wiring import ManagerParts
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import DefinitionBackup
-from shoal.model.backup import BackupSchedule
-from shoal.model.data_work import DataWork
-from shoal.model.image_backups import ImageBackup
+from shoal.model.apps.data_work import DataWork
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.restore_tests import RestoreTestRecord
+from shoal.model.backups.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.objects import Cluster, Node, Service
-from shoal.model.restore_tests import RestoreTestRecord
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 if TYPE_CHECKING:

@@ -48,7 +48,7 @@ from manager.store.encryption import Sealer
 from shoal.common.aio.backoff import Backoff
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.access.records import DashboardDomain
-from shoal.model.alerts import AlertChannel
+from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.canary.records import Canary
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
@@ -56,14 +56,14 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
+from shoal.model.nodes.public_addresses import NodeAddresses
+from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Cluster, Node, Service, Task
-from shoal.model.public_addresses import NodeAddresses
-from shoal.model.reboots import RebootSchedule, RollingReboot
+from shoal.model.problems.alerts import AlertChannel
 from shoal.model.releases import ClusterFormat
-from shoal.model.restarts import NodeRestart
 from shoal.model.rollouts import AppRollout
 from shoal.model.shutdowns import NodeShutdown
-from shoal.model.take_over import PendingTakeOver
 
 
 def _every(seconds: float) -> Backoff:

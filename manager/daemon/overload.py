@@ -23,7 +23,7 @@ from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.leader_losses import RECENT, LeaderLoss, LeaderLosses
+from shoal.model.nodes.leader_losses import RECENT, LeaderLoss, LeaderLosses
 from shoal.model.shutdowns import NodeShutdown
 
 _log = structlog.get_logger(__name__)

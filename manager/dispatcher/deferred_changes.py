@@ -13,9 +13,9 @@ from manager.state.serving import gets_requests, holds_requests
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.ids import NetworkID, ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.states import TaskState
 
 SMALL_CLUSTER = 8

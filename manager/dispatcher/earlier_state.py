@@ -14,10 +14,10 @@ from manager.store.kv import KV, Compacted, DeleteRange, ModRevisionIs, Put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.assignment import Stamp
-from shoal.model.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.problems.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)

@@ -17,13 +17,13 @@ from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
-from shoal.model.api.shoal_routes import IMAGE_COPY
-from shoal.model.apps.project_binds import is_data_image
+from shoal.model.api.routes.shoal_routes import IMAGE_COPY
+from shoal.model.apps.files.project_binds import is_data_image
+from shoal.model.apps.service_images import image_names
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger(__name__)

@@ -27,25 +27,25 @@ from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.pki.image_tickets import Instant
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     BUILD_STEP_LIST,
     IMAGE_ALLOW,
     IMAGE_ALLOW_RELAY,
     IMAGE_LAYERS,
     VOLUME_SEED_STATE,
 )
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.project_binds import SeedState, is_data_image
+from shoal.model.apps.files.project_binds import SeedState, is_data_image
+from shoal.model.apps.service_images import image_names
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.built_steps import BuiltStep
 from shoal.model.capabilities import Capability
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
-from shoal.model.image_backups import ImageBackup
 from shoal.model.objects import Node, Service, Task
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, TaskState
 

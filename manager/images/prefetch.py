@@ -16,14 +16,14 @@ from manager.state.capabilities import has_capability
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
-from shoal.model.apps.project_binds import is_data_image
+from shoal.model.apps.files.project_binds import is_data_image
+from shoal.model.apps.service_images import image_names
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Event
 from shoal.model.defaults import update_rule
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Node, Service
-from shoal.model.service_images import image_names
 from shoal.model.states import UpdateState
 
 PARALLEL_COPIES = 2

@@ -14,7 +14,7 @@ from manager.images.hosts import Copy, ImageHosts
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request, build_target
-from shoal.model.api.docker_routes import IMAGE_LOAD
+from shoal.model.api.routes.docker_routes import IMAGE_LOAD
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 

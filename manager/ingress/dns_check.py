@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from shoal.model.api.domains import DnsCheck, DnsState
+from shoal.model.api.apps.domains import DnsCheck, DnsState
 from shoal.model.formats.addresses import family_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ingress.floating_ip import floating_advice

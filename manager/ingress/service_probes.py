@@ -23,7 +23,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID

@@ -6,7 +6,7 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.ingress.traefik_service import ingress_nodes
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_by_key
-from shoal.model.api.shoal_routes import CANARY_PROBE
+from shoal.model.api.routes.shoal_routes import CANARY_PROBE
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.probes import ProbeStatuses
 from shoal.model.objects import Service

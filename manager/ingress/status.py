@@ -21,13 +21,13 @@ from manager.state.view import (
     public_addresses_of,
 )
 from shoal.model.capabilities import Capability
-from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import AUTO, IMAGE, OFFICIAL_IMAGE
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import Node, Service, Task
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.services.constraints import first_unmet
 from shoal.model.states import Availability, TaskState
 
 _LEAVING = "a stopping Traefik still serves open connections"

@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from manager.state.serving import gets_requests
 from manager.state.view import View
-from shoal.model.constraints import matches, parse
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.front_proxies import FrontProxies, with_proxy_flags
@@ -19,6 +18,7 @@ from shoal.model.ingress.traefik_source import (
     traefik_image,
 )
 from shoal.model.objects import Node, Service, Task
+from shoal.model.services.constraints import matches, parse
 from shoal.model.spec.service import (
     EndpointSpec,
     Global,

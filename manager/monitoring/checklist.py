@@ -5,10 +5,10 @@ An open step is not a problem: it sends no alert, and a cluster may stay small o
 
 from manager.monitoring.problems.quorum import quorum_of
 from manager.state.view import View
-from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.checklist import ChecklistStep
-from shoal.model.backup import BackupSchedule
+from shoal.model.cluster_backups import BackupSchedule
+from shoal.model.problems.alerts import AlertChannel
 
 _FEWEST_MANAGERS_THAT_SURVIVE_A_LOSS = 3
 

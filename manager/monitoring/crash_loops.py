@@ -8,7 +8,7 @@ import structlog
 from manager.audit.stored_log import KEPT, StoredLog
 from manager.monitoring.problems.service_state import Standing
 from manager.store import keys
-from shoal.model.audit import Selection
+from shoal.model.access.audit import Selection
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service

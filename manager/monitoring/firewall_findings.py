@@ -9,8 +9,8 @@ from manager.state.view import View
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.ingress_checks import FirewallFinding
-from shoal.model.api.shoal_routes import HOST_FIREWALLS
+from shoal.model.api.node_checks.ingress_checks import FirewallFinding
+from shoal.model.api.routes.shoal_routes import HOST_FIREWALLS
 from shoal.model.ids import NodeID
 
 _ANSWER_SECONDS, _FRESH_SECONDS = 2.0, 30.0

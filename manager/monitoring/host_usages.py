@@ -17,7 +17,7 @@ from manager.state.view import View
 from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.engine_http.client_request import Request
 from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage
-from shoal.model.api.shoal_routes import HOST_USAGE
+from shoal.model.api.routes.shoal_routes import HOST_USAGE
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 

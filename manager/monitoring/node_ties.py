@@ -16,7 +16,7 @@ from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.state.view import View, adopted_volumes
 from manager.volumes.replication.status import why_no_failover
-from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID

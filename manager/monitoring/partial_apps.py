@@ -10,8 +10,8 @@ from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_sees
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, app_of
 
 

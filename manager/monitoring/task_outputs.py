@@ -15,7 +15,7 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.host_usage import HealthCheck
-from shoal.model.api.shoal_routes import HEALTH_TRIAL
+from shoal.model.api.routes.shoal_routes import HEALTH_TRIAL
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID

@@ -16,8 +16,8 @@ from manager.state.view import View, is_returning
 from manager.store.memory import Memory
 from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
-from shoal.model import plugins
 from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.nodes import plugins
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeRole, NodeState, TaskState

@@ -11,7 +11,7 @@ from shoal.common.clock import Clock
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.restarts import ANNOUNCE_SECONDS, NodeRestart
+from shoal.model.nodes.restarts import ANNOUNCE_SECONDS, NodeRestart
 
 _log = structlog.get_logger(__name__)
 

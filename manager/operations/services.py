@@ -43,9 +43,9 @@ from shoal.model.defaults import (
     job_schedule,
     mode_of,
 )
-from shoal.model.dockerenv import Default, ServiceDockerenv
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Endpoint, JobStatus, Service, UpdateStatus
+from shoal.model.services.dockerenv import Default, ServiceDockerenv
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.validate.service import check_service

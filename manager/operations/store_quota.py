@@ -1,7 +1,7 @@
 """Refuses new objects before the store is full.
 
 When etcd reaches its quota it rejects all writes: no lease, so no leader, and no task status.
-So users' objects and their tasks may fill only part of it (`shoal.model.store_usage`). Changes
+So users' objects and their tasks may fill only part of it (`shoal.model.problems.store_usage`). Changes
 that delete, shrink or barely grow objects are always allowed. `store_writer` checks here before
 each write.
 """
@@ -20,20 +20,20 @@ from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.data_work import DataWork
 from shoal.model.apps.first_starts import FirstStarts
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
-from shoal.model.apps.withheld import WithheldSettings
+from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.autoscaling.settings import most_replicas
-from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
-from shoal.model.data_work import DataWork
+from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
+from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
-from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 
 _log = structlog.get_logger(__name__)
 

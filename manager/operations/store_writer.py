@@ -30,8 +30,8 @@ from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
+from shoal.model.problems.store_usage import STORE_FULL_ADVICE
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.store_usage import STORE_FULL_ADVICE
 
 _log = structlog.get_logger(__name__)
 

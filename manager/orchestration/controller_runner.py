@@ -28,10 +28,10 @@ from manager.store.memory import ChangeFilter, Memory
 from shoal.common.aio.background_loops import in_own_task
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.errors import ClusterError
 from shoal.model.ids import IdSource
 from shoal.model.objects import Object
-from shoal.model.take_over import PendingTakeOver
 
 _log = structlog.get_logger(__name__)
 

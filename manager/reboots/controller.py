@@ -24,7 +24,7 @@ from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     AWAY_PHASES,
     QUEUE,
     SCHEDULE,

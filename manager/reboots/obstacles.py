@@ -22,7 +22,8 @@ from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.replicated_volumes import VolumeState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
+from shoal.model.backups.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.defaults import is_job, restart_rule
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID, ServiceID
@@ -30,7 +31,6 @@ from shoal.model.objects import Node, Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import NodeRole, NodeState, RestartCondition
 from shoal.model.store_health import is_store_down
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.volumes.locations import OutdatedCopy
 
 _NAMED = 5

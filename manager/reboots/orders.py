@@ -8,7 +8,7 @@ from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.reboots import RebootCheck, RebootOrder
-from shoal.model.api.shoal_routes import MACHINE_REBOOT, MACHINE_REBOOT_CHECK
+from shoal.model.api.routes.shoal_routes import MACHINE_REBOOT, MACHINE_REBOOT_CHECK
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 

@@ -13,8 +13,7 @@ from shoal.model.api.reboots import RebootRequest
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     QUEUE,
     SCHEDULE,
     QueuedNode,
@@ -23,6 +22,7 @@ from shoal.model.reboots import (
     RollingReboot,
     Selection,
 )
+from shoal.model.objects import Node
 
 LIMIT = timedelta(minutes=15)
 """For a node's moves, and again from its order until the services are ready."""

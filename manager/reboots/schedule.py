@@ -11,9 +11,10 @@ from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
 from manager.state.keyed_changes import put
 from manager.state.pauses import REBOOTS
 from manager.state.view import View
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.changes import Change, Update
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     CANCEL_COMMAND,
     QUEUE,
     SCHEDULE,
@@ -21,7 +22,6 @@ from shoal.model.reboots import (
     RebootSchedule,
     RollingReboot,
 )
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 WINDOW = timedelta(hours=1)
 """A run that no leader has begun by then is left out: its time was chosen for low traffic."""

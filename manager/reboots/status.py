@@ -5,7 +5,7 @@ from manager.reboots.schedule import why_paused
 from manager.state.view import View, is_shutting_down
 from shoal.model.api.reboots import RebootQueue, RebootRow, RebootStatus, ScheduledReboots
 from shoal.model.ids import NodeID
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     AWAY_PHASES,
     QUEUE,
     SCHEDULE,

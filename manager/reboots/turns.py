@@ -21,8 +21,7 @@ from manager.state.view import View, incarnation_of, is_shutting_down
 from shoal.model.changes import Change, Update
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Task
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     AWAY_PHASES,
     ENDED_PHASES,
     QueuedNode,
@@ -31,6 +30,7 @@ from shoal.model.reboots import (
     RollingReboot,
     Selection,
 )
+from shoal.model.objects import Node, Task
 from shoal.model.shutdowns import NodeShutdown
 
 WAITING_LIMIT = timedelta(hours=1)

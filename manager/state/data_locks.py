@@ -2,9 +2,9 @@
 
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Delete, Group
-from shoal.model.data_work import DataWork, Stage
 from shoal.model.errors import Conflict
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout

@@ -24,18 +24,18 @@ from shoal.model.access.records import (
     SignInLink,
     User,
 )
-from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
-from shoal.model.apps.bind_records import AppBinds
-from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
+from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.data_upgrades import DataUpgrades, StopSnapshots
+from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.files.bind_records import AppBinds
+from shoal.model.apps.files.compose_files import ComposeFiles, app_owner, service_owner
 from shoal.model.apps.first_starts import FirstStarts
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
@@ -48,23 +48,31 @@ from shoal.model.apps.records import (
     VersionNote,
 )
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion
-from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
-from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
-from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
+from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
+from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.backups.passphrases import FormerSchedule, OldPassphrases
+from shoal.model.backups.recreation import Recreation, RecreationProgress
+from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
+from shoal.model.backups.take_over import PendingTakeOver, TakenOver
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import (
+    AppRestore,
+    DatabaseBackup,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
 from shoal.model.canary.records import Canary
-from shoal.model.data_work import DataWork, VersionBackups
-from shoal.model.dockerenv import AppDockerenv, ServiceDockerenv
-from shoal.model.earlier_state import NodeAhead
+from shoal.model.cluster_backups import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
-from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
-from shoal.model.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
-from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -76,35 +84,33 @@ from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
-from shoal.model.leader_losses import LeaderLosses
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
+from shoal.model.nodes.leader_losses import LeaderLosses
+from shoal.model.nodes.plugins import ClusterPlugin
+from shoal.model.nodes.public_addresses import NodeAddresses
+from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import KeyedObject
-from shoal.model.plugins import ClusterPlugin
-from shoal.model.public_addresses import NodeAddresses
-from shoal.model.rebalancing import RebalancedServices, TaskMoves
-from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import Recreation, RecreationProgress
+from shoal.model.problems.alerts import (
+    Alert,
+    AlertChannel,
+    AlertSettings,
+    AlertSilence,
+    AlertTimers,
+)
+from shoal.model.problems.earlier_state import NodeAhead
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.restarts import NodeRestart
-from shoal.model.restore_checks import RestoreCheck
-from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
+from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
+from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.take_over import PendingTakeOver, TakenOver
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import (
-    AppRestore,
-    DatabaseBackup,
-    VolumeBackupRecord,
-    VolumeSchedule,
-)
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Container, Iterable, Mapping
 
 from manager.state.view import View
-from shoal.model.apps.member_groups import MemberGroup, member_groups
+from shoal.model.apps.members.groups import MemberGroup, member_groups
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ConfigID
 from shoal.model.spec.service import ServiceSpec

@@ -13,19 +13,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.state.view import View, awaits_take_over, is_review_app
-from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
-from shoal.model.apps.journal import journal_app
+from shoal.model.apps.image_checks import DailyImageCheck
+from shoal.model.apps.spec_journal import journal_app
+from shoal.model.backups.take_over import UNTIL_TAKE_OVER
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_periodic
 from shoal.model.git.reviews import LIFETIME, ReviewApp
 from shoal.model.git.sources import GitSource
-from shoal.model.image_checks import DailyImageCheck
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
-from shoal.model.reboots import RebootSchedule
+from shoal.model.nodes.reboots import RebootSchedule
+from shoal.model.problems.alerts import AlertChannel
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
-from shoal.model.take_over import UNTIL_TAKE_OVER
 
 T = TypeVar("T")
 DNS_RESUME_COMMAND = "shoal dns resume"

@@ -6,9 +6,9 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.state.view import View
+from shoal.model.access.audit import Caller, role_text
 from shoal.model.access.records import AppImages
 from shoal.model.apps.versions import app_of
-from shoal.model.audit import Caller, role_text
 from shoal.model.git.grant_needs import without_granted
 from shoal.model.git.grants import GitGrants, Grant, GrantKind
 from shoal.model.git.sources import TOKEN_PREFIX, GitSource

@@ -15,6 +15,7 @@ from msgspec import field
 
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.git.reviews import ReviewApp, review_scope
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
@@ -22,6 +23,7 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
 from shoal.model.ingress.traefik_source import PROXY_SERVICE, is_proxy
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -33,13 +35,11 @@ from shoal.model.objects import (
     ServiceVersion,
     Task,
 )
-from shoal.model.public_addresses import NodeAddresses
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState
-from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name
 
 K = TypeVar("K", bound=KeyedObject)

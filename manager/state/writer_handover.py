@@ -15,12 +15,12 @@ from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import mounts_in, update_rule
 from shoal.model.host_paths import is_within
 from shoal.model.objects import EPOCH, Node, Service, Task
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
 from shoal.model.stored_causes import StoredCause, Why
-from shoal.model.task_context import context_of
-from shoal.model.template import expand
 from shoal.model.volumes.data_mounts import Storage, data_mounts, storage_of
 from shoal.model.volumes.locations import (
     NodeVolumeDetails,

@@ -7,8 +7,8 @@ loses nor duplicates one. Pure.
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
+from shoal.model.access.audit import SHOAL, Entry, bounded
 from shoal.model.apps.one_shot import BECAME_JOB
-from shoal.model.audit import SHOAL, Entry, bounded
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Record
 from shoal.model.objects import Node, Service, StoredObject, Task, TaskStatus

@@ -20,9 +20,9 @@ from manager.store import etcd_messages as messages
 from manager.store import kv
 from manager.store.channel.client import Channel, Metadata
 from manager.store.channel.connection import CallFailed, Stream
-from shoal.common.host.etcd_metrics import SOCKET_NAME, read_acknowledged, read_usage
+from shoal.common.host.programs.etcd_metrics import SOCKET_NAME, read_acknowledged, read_usage
 from shoal.model import errors
-from shoal.model.store_usage import StoreUsage
+from shoal.model.problems.store_usage import StoreUsage
 
 READ_DEADLINE = 5.0
 # longer than etcd's own timeout (5 s + 2 elections), whose error is more specific

@@ -13,7 +13,7 @@ from typing import Protocol, Self
 from msgspec import Struct
 
 from shoal.model import errors
-from shoal.model.store_usage import StoreUsage
+from shoal.model.problems.store_usage import StoreUsage
 
 MAX_TXN_OPS = 4096
 MAX_REQUEST_BYTES = 4_194_304

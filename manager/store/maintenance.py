@@ -22,7 +22,12 @@ from manager.store.usage_readings import UsageReadings
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.store_usage import DISK_RESERVE, MIN_RECLAIMED, StoreUsage, within_disk
+from shoal.model.problems.store_usage import (
+    DISK_RESERVE,
+    MIN_RECLAIMED,
+    StoreUsage,
+    within_disk,
+)
 
 _log = structlog.get_logger(__name__)
 

@@ -40,9 +40,9 @@ from shoal.model.objects import (
     StoredObject,
     TaskStatus,
 )
+from shoal.model.problems.store_usage import StoreUsage
 from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.store_usage import StoreUsage
 
 _OBJECT_TYPES: dict[str, type[Object]] = {
     "service": Service,

@@ -38,16 +38,16 @@ from shoal.model.api.volume_transfer import (
     VolumePlace,
 )
 from shoal.model.apps.data_upgrades import DataUpgrades
+from shoal.model.apps.data_work import Stage, rollback_command
+from shoal.model.backups.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.data_work import Stage, rollback_command
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
+from shoal.model.nodes.reboots import ENDED_PHASES, QUEUE, RollingReboot
 from shoal.model.objects import Node, Service, Task
-from shoal.model.reboots import ENDED_PHASES, QUEUE, RollingReboot
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
 from shoal.model.stored_causes import Why, parse_cause
-from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 MAX_VOLUMES = 100

@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing_extensions import override
 
 from scripts.benchmarks.host import ROOT, Host, sandbox_name, with_name
-from shoal.common.host.debian_archive import unpack_packages
+from shoal.common.host.programs.debian_archive import unpack_packages
 from shoal.model.errors import FailedPrecondition
 from tests.e2e.cluster import Cluster
 from tests.e2e.docker_swarm import docker_swarm

@@ -22,7 +22,7 @@ from typing import Any
 from scripts.benchmarks.failover import summary
 from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
 from scripts.benchmarks.visitor import Visitor, visiting
-from shoal.model.api.shoal_routes import FLOATING_IP_STATUS
+from shoal.model.api.routes.shoal_routes import FLOATING_IP_STATUS
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 
 PARTS = ("power-cut", "drain", "loss")

@@ -30,7 +30,7 @@ from scripts.benchmarks.host import ROOT, Host, wait_until
 from scripts.benchmarks.visitor import Visitor
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.clock import SystemClock
-from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
+from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster, build_images, container_of
 from tests.faults.volume_ledger import Ledger, missing_commits

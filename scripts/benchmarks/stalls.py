@@ -23,7 +23,7 @@ from scripts.benchmarks.stall_client import PASSWORD, V1, Client, variables_of
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from shoal.common.clock import SystemClock
 from shoal.common.linux.process_memory import STARTUP_SECONDS
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes.table import ROUTES
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
 from tests.e2e.plugins.test_managed import directory as plugin_directory

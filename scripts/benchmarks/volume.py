@@ -30,7 +30,7 @@ from scripts.benchmarks import volume_client
 from scripts.benchmarks.failover import summary
 from scripts.benchmarks.host import wait_until
 from shoal.cli.sandbox.registry import DEFAULT_BASE
-from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
+from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from shoal.model.shoal_labels import COPIES
 from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster, container_of

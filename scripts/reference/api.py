@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from scripts.reference.docstrings import assignments, described
 from scripts.reference.markdown import REFERENCE, filled, table
-from shoal.model.api import docker_routes
-from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route
-from shoal.model.api.route_table import ROUTE_MODULES
+from shoal.model.api.routes import docker_routes
+from shoal.model.api.routes.route import ADMIN, DEPLOYER, VIEWER, Route
+from shoal.model.api.routes.table import ROUTE_MODULES
 
 PAGE = REFERENCE / "api.md"
 _UNLISTED_GROUPS = ("Internal", "Not implemented")

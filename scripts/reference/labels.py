@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from scripts.reference.docstrings import Undescribed, assignments
 from scripts.reference.markdown import REFERENCE, ROOT, code_list, filled, table
-from shoal.model import endpoint_options, run_options, shoal_labels
+from shoal.model import run_options, shoal_labels
+from shoal.model.services import endpoint_options
 
 PAGE = REFERENCE / "labels.md"
 _DECLARATION = re.compile(r'^\w+(: .*)? = "(io\.)?shoal\.', re.MULTILINE)

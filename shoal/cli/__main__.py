@@ -34,16 +34,24 @@ class Verb(NamedTuple):
 GROUPS = {
     "Deploy and run apps": (
         Verb(
-            "deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"
+            "deploy",
+            "shoal.cli.apps.deploy.command",
+            "build and deploy the project in this directory",
         ),
         Verb("git", "shoal.cli.git.command", "deploy each push to a git repository"),
         Verb("status", "shoal.cli.apps.status", "show problems and the state of each app"),
         Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
-        Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),
-        Verb("exec", "shoal.cli.apps.exec", "run a command in a task of a service"),
-        Verb("run", "shoal.cli.apps.run", "run a command in a new, one-off task of a service"),
+        Verb("logs", "shoal.cli.apps.tasks.logs", "show the logs of an app or a service"),
+        Verb("exec", "shoal.cli.apps.tasks.exec", "run a command in a task of a service"),
         Verb(
-            "forward", "shoal.cli.apps.forward", "forward a local port to a task of a service"
+            "run",
+            "shoal.cli.apps.tasks.run",
+            "run a command in a new, one-off task of a service",
+        ),
+        Verb(
+            "forward",
+            "shoal.cli.apps.tasks.forward",
+            "forward a local port to a task of a service",
         ),
         Verb("cp", "shoal.cli.cp.command", "copy files to or from the tasks of a service"),
         Verb("scale", "shoal.cli.apps.scale", "change the number of replicas of services"),
@@ -55,10 +63,14 @@ GROUPS = {
         Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
         Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
         Verb(
-            "promote", "shoal.cli.apps.promote", "release a canary or preview to all visitors"
+            "promote",
+            "shoal.cli.apps.canary.promote",
+            "release a canary or preview to all visitors",
         ),
         Verb(
-            "abort", "shoal.cli.apps.abort", "remove a canary or preview; keep the old version"
+            "abort",
+            "shoal.cli.apps.canary.abort",
+            "remove a canary or preview; keep the old version",
         ),
         Verb("app", "shoal.cli.app_command", "stop, start, back up or remove an app"),
         Verb("rm", "shoal.cli.apps.remove", "remove an app; short for `shoal app rm`"),

@@ -86,7 +86,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         may_start_slowly: it may be importing or migrating data, so it is not stopped before it
             has been ready once.
         local_restarts: only for the ingress, and for the tasks of `shoal deploy`.
-        dockerenv: a value of `shoal.model.dockerenv.Default`.
+        dockerenv: a value of `shoal.model.services.dockerenv.Default`.
     """
 
     id: TaskID

@@ -9,8 +9,8 @@ Only a manager of 0.1 shows the entry in `docker node inspect`.
 from enum import Enum
 from functools import lru_cache
 
+from shoal.model.nodes.plugins import NOTE
 from shoal.model.objects import Node
-from shoal.model.plugins import NOTE
 
 
 class Capability(Enum):

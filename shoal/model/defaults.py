@@ -14,11 +14,11 @@ import msgspec
 
 from shoal.model import run_options, shoal_labels
 from shoal.model.container import Mount
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.lifecycle_hooks import PRE_STOP
 from shoal.model.objects import Cluster, Endpoint
+from shoal.model.services.endpoint_options import has_fixed_address
+from shoal.model.services.lifecycle_hooks import PRE_STOP
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig, InitRequest
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig

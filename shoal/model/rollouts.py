@@ -9,9 +9,9 @@ from enum import StrEnum
 
 import msgspec
 
-from shoal.model.api.apps import Progress, ServiceFailure
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.audit import Caller
+from shoal.model.access.audit import Caller
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import Progress, ServiceFailure
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import EPOCH, KeyedObject
 

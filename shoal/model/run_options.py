@@ -26,7 +26,7 @@ from shoal.model.container import (
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer, parse_integer_in_range
 from shoal.model.formats.units import parse_size
-from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
+from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
 from shoal.model.stored_causes import Why
 
 PREFIX = "shoal.run."

@@ -11,7 +11,6 @@ from datetime import timedelta
 
 from shoal.model import run_options
 from shoal.model.container import HostConfig
-from shoal.model.dockerenv import DOCKERENV_LABEL
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_duration
 from shoal.model.ingress.domain_label import (
@@ -22,6 +21,7 @@ from shoal.model.ingress.domain_label import (
     parse_routes,
     port_number,
 )
+from shoal.model.services.dockerenv import DOCKERENV_LABEL
 from shoal.model.spec.network import is_alias
 
 PREFIX = "shoal."

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 
 from shoal.model.api.host_problems import HostProblem
+from shoal.model.nodes.plugins import NOTE
 from shoal.model.objects import Node
-from shoal.model.plugins import NOTE
 
 OF_STORE = "store/"
 DAMAGED = f"{OF_STORE}damaged"

@@ -19,9 +19,9 @@ from shoal.common.engine_http.server import bind_unix
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crash_message
 from shoal.common.host.kept_sockets import LISTENING, kept_name, socket_group
+from shoal.common.host.service.upgrade_problem import report_upgrade_failure
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDescriptor, Pids
-from shoal.common.host.upgrade_problem import report_upgrade_failure
-from shoal.model import state_records
+from shoal.model.nodes import state_records
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.child import Child
 from shoal.supervisor.desired_processes import save_pids

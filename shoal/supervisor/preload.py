@@ -114,7 +114,7 @@ SHARED_MODULES = (
     "shoal.model.host_paths",
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",
-    "shoal.model.restarts",
+    "shoal.model.nodes.restarts",
     "shoal.model.shutdowns",
     "shoal.model.node_identity",
 )

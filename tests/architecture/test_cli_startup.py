@@ -15,7 +15,7 @@ sys.argv[1:] = "deploy", "--help"
 try:
     main()
 except SystemExit:
-    from shoal.cli.apps.display import open_display
+    from shoal.cli.apps.progress.display import open_display
 
     with open_display("Deploying", "auto") as display:
         display.note("a notice")

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from shoal.cli.apps.domain_flag import with_domains
+from shoal.cli.apps.deploy.domain_flag import with_domains
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.project_files import project_of
 from tests.upgrade.versions import Version, since_second

@@ -17,7 +17,7 @@ ALLOWED = {
     "shoal/common/engine_http/client_request.py": "encodes the requests of both clients",
     "shoal/common/engine_http/blocking_client.py": "the blocking client",
     "shoal/common/outbound/http_client.py": "S3, ACME, OIDC and webhooks",
-    "shoal/common/host/etcd_metrics.py": "etcd",
+    "shoal/common/host/programs/etcd_metrics.py": "etcd",
     "manager/ingress/service_probes.py": "users' apps",
     "manager/store/channel/frames.py": "etcd",
     "manager/ingress/certificates/challenge_check.py": "the ingress, as a CA reaches it",

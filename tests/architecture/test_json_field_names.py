@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct, inspect
 
 from shoal.model import api
-from shoal.model.api.route import Route
+from shoal.model.api.routes.route import Route
 from tests.badinput.routers import AGENT_HANDLERS, MANAGER_HANDLERS
 from tests.upgrade.routes import inputs_of
 

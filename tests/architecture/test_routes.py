@@ -3,8 +3,8 @@
 import re
 from pathlib import Path
 
-from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, RouteIndex, Scope
-from shoal.model.api.route_table import ROUTES, find_route
+from shoal.model.api.routes.route import ADMIN, DEPLOYER, VIEWER, Route, RouteIndex, Scope
+from shoal.model.api.routes.table import ROUTES, find_route
 from tests.badinput.routers import AGENT_HANDLERS, AGENT_ROUTER, MANAGER_HANDLERS
 
 ACCESS_RULES = Path(__file__).with_name("route_access.txt")

@@ -48,7 +48,7 @@ NO_DECISIONS = {
         "shoal/common/masked_text.py",
     ),
     "it only avoids printing the same words twice": (
-        "shoal/cli/apps/display.py:_only_counts_differ",
+        "shoal/cli/apps/progress/display.py:_only_counts_differ",
         "shoal/cli/backup/replicated_volumes.py:_wait_for",
         "shoal/cli/cluster/progress.py:about",
     ),

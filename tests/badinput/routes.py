@@ -12,9 +12,9 @@ from urllib.parse import quote
 import msgspec
 
 from agent.cluster.join_and_leave import JoinRequest
-from shoal.model.api import docker_routes, git_routes, shoal_routes
-from shoal.model.api.route import Route
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes import docker_routes, git_routes, shoal_routes
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.table import ROUTES
 from shoal.model.spec.cluster import InitRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec

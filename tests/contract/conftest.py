@@ -12,7 +12,7 @@ import pytest
 
 from manager.store.etcd import connect
 from manager.store.kv import KV
-from shoal.common.host.etcd_metrics import SOCKET_NAME
+from shoal.common.host.programs.etcd_metrics import SOCKET_NAME
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.loopback import free_port
 from tests.polling import eventually, until

@@ -20,7 +20,7 @@ from agent.replication.qemu.data_path import QemuDataPath
 from agent.runtime.oci import cgroups
 from shoal.common.aio.child_processes import child_process
 from shoal.common.host.ports import REPLICATION_PORTS
-from shoal.common.host.qemu_programs import find_qemu
+from shoal.common.host.programs.qemu_programs import find_qemu
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 from tests.doubles.simulated_data_path import SimulatedDataPath

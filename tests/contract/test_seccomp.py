@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from agent.runtime.oci.runtime import OciRuntime
 from agent.runtime.oci.spec.seccomp import Profile, compile_profile, default_profile
-from shoal.model.linux import DEFAULT_CAPABILITIES
+from shoal.model.services.linux import DEFAULT_CAPABILITIES
 from tests.contract.busybox import make_bundle, make_request
 from tests.contract.oci_programs import program
 from tests.contract.test_runtime import parent, rootfs, run, runtime

@@ -23,10 +23,10 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
-from shoal.model.alerts import AlertChannel
-from shoal.model.backup import BackupSchedule
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import Unavailable, Unimplemented
 from shoal.model.ids import NodeID
+from shoal.model.problems.alerts import AlertChannel
 from shoal.model.traffic import NodeTraffic, TrafficQuery
 from tests.doubles.dns_provider import MemoryProvider
 from tests.doubles.probes import probe_by_image

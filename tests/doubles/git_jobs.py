@@ -11,11 +11,11 @@ import msgspec
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.model.access.audit import Caller, CallerKind, role_text
 from shoal.model.access.records import AppUser
 from shoal.model.access.token_format import parse_token
-from shoal.model.api.apps import DeployEvent
+from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.apps.records import Commit
-from shoal.model.audit import Caller, CallerKind, role_text
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.git.jobs import (
     Branches,

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.defaults import image_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from manager.store import kv
 from shoal.common.clock import monotonic
 from shoal.model import errors
-from shoal.model.store_usage import StoreUsage
+from shoal.model.problems.store_usage import StoreUsage
 from tests.doubles.mvcc import Mvcc, put_bytes
 from tests.doubles.simulated_quota import QuotaFiles
 

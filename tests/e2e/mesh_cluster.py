@@ -17,8 +17,8 @@ from shoal.cli.cluster.forming import join_cluster, prepare_host
 from shoal.cli.sandbox import mesh_cluster
 from shoal.cli.sandbox.plan import SandboxPlan
 from shoal.cli.sandbox.registry import Registry
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import MeshHostOptions
+from shoal.model.api.routes import shoal_routes
 from tests.e2e.cluster import Cluster, build_images
 from tests.polling import eventually
 

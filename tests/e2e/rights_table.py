@@ -8,9 +8,9 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from shoal.model.api import docker_routes, git_routes, shoal_routes
-from shoal.model.api.route import ADMIN, Route, Scope
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes import docker_routes, git_routes, shoal_routes
+from shoal.model.api.routes.route import ADMIN, Route, Scope
+from shoal.model.api.routes.table import ROUTES
 from tests.badinput.routes import CLUSTER, HOST
 from tests.e2e.cluster import Cluster
 from tests.e2e.limited_user import (

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES
+from shoal.model.apps.files.project_binds import MAX_KEPT_UNTRACKED_BYTES
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.database_images import POSTGRES, import_postgres

@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from shoal.model.access.token_format import format_token, parse_token
-from shoal.model.api import docker_routes, git_routes, shoal_routes
-from shoal.model.api.route import ADMIN, Scope
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes import docker_routes, git_routes, shoal_routes
+from shoal.model.api.routes.route import ADMIN, Scope
+from shoal.model.api.routes.table import ROUTES
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import LOGIN, registry_on
 from tests.e2e.limited_user import (

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.api.shoal_routes import HOST_TRAFFIC
+from shoal.model.api.routes.shoal_routes import HOST_TRAFFIC
 from tests.badinput.asking import Answer, KeptConnection, ask, connected, raw
 from tests.badinput.routes import CLUSTER, CONTAINER, HOST, SERVICE, Entry
 from tests.badinput.spoiling import spoil

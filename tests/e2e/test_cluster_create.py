@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.mesh_network import closed_udp_port, nft
 from tests.e2e.ssh_hosts import PASSWORD, needs_ssh_hosts, ssh_hosts

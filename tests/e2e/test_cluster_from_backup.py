@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.mesh_network import nft
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts

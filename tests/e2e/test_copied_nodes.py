@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pytest
 
 from shoal.common.host.host_problems import HostProblems
-from shoal.model.api.shoal_routes import BACKUP_RESTORE
+from shoal.model.api.routes.shoal_routes import BACKUP_RESTORE
 from shoal.model.stored_causes import Why
 from tests.e2e.cluster import Cluster
 from tests.e2e.mesh_cluster import running_mesh

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from shoal.model.api.git_routes import GIT_JOB
+from shoal.model.api.routes.git_routes import GIT_JOB
 from shoal.model.git.jobs import (
     DeployCommit,
     Deployed,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.backup import Destination
+from shoal.model.cluster_backups import Destination
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on

@@ -8,8 +8,8 @@ import pytest
 from agent.floating_ip.program import watches_priority
 from shoal.cli.doctor.finding import CheckedHost
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import find_version
-from shoal.common.host.keepalived import find_keepalived
+from shoal.common.host.programs.etcd_known_bugs import find_version
+from shoal.common.host.programs.keepalived import find_keepalived
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan
 from tests.polling import eventually

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from shoal.model.state_records import JOURNAL
+from shoal.model.nodes.state_records import JOURNAL
 from tests.e2e.cluster import Cluster, container_of, pid_of
 from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.polling import eventually

@@ -15,8 +15,8 @@ import pytest
 
 from agent.network.encryption.wireguard import new_private_key, public_key
 from shoal.cli.client.api import Client
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import ClusterError
 from shoal.model.mesh import MeshPeer, MeshTopology
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh

@@ -16,8 +16,8 @@ from shoal.cli.backup.restore_mesh import inside_mesh
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import create_cluster, prepare_host
 from shoal.cli.sandbox.mesh_cluster import default_options
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshHostOptions
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import FailedPrecondition
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh

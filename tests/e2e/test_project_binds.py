@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from shoal.cli.apps.bind_files import BindFiles
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.deploy.bind_files import BindFiles
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.client.api import Client
-from shoal.model.api.apps import DeployRequest
-from shoal.model.apps.project_binds import image_name
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.files.project_binds import image_name
 from shoal.model.errors import FailedPrecondition, NotFound
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually

@@ -20,8 +20,8 @@ from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.cli.doctor.self_test import self_test
 from shoal.cli.sandbox import cgroups
 from shoal.common.host.config import HostConfig
-from shoal.common.host.keepalived import find_keepalived
-from shoal.model.api.shoal_routes import HOST_SELF_TEST
+from shoal.common.host.programs.keepalived import find_keepalived
+from shoal.model.api.routes.shoal_routes import HOST_SELF_TEST
 from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.model.access.token_format import format_token, parse_token
-from shoal.model.api.route import ADMIN
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes.route import ADMIN
+from shoal.model.api.routes.table import ROUTES
 from tests.e2e.cluster import Cluster
 from tests.e2e.limited_user import User
 from tests.e2e.test_app_rights import as_root, succeeds

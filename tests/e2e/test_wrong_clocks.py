@@ -11,7 +11,7 @@ import pytest
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.pki.identity import Identity, IdentityStore
-from shoal.model.wrong_clocks import JUMPED
+from shoal.model.problems.wrong_clocks import JUMPED
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem, doctor_of, status_of
 from tests.polling import eventually

@@ -19,11 +19,11 @@ from manager.operations.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
 from shoal.common.aio.concurrent import first_error
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Credentials, Destination
+from shoal.model.backups.volume_jobs import BackedUp
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.ids import NodeID, SecretID
 from shoal.model.objects import Secret
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_jobs import BackedUp
 from tests.builders import make_node, make_service, make_task, tables
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually

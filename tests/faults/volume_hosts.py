@@ -17,7 +17,7 @@ from shoal.cli.sandbox.plan import HostPlan
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux import libc
 from shoal.common.linux.loop_devices import device_of
-from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
+from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e.cluster import ROOT
 from tests.e2e.debian_image import import_debian_image
 from tests.faults.hosts import MANAGERS, Hosts

@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
+from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster
 from tests.faults.hosts import MANAGERS

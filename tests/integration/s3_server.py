@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from tests.tools import tool
 
 PREFIX = "a b/ü+&"

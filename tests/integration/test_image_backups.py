@@ -36,8 +36,8 @@ from manager.monitoring.problems.image_backups import image_backup_problems
 from manager.store.commit import Commit
 from shoal.common.clock import SystemClock
 from shoal.common.random_values import SystemIds
-from shoal.model.backup import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.changes import Create, Update
+from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.stack_labels import APP_LABEL
 from tests.builders import at, make_node, make_service, make_spec
 from tests.integration.s3_server import KEYS, PREFIX, s3_server

@@ -18,7 +18,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.common.backup import s3
 from shoal.common.backup.s3_retries import RetryPolicy
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Destination
+from shoal.model.cluster_backups import Destination
 from shoal.model.errors import FailedPrecondition, Unavailable
 from tests.integration.test_s3_storage import KEYS, bucket, once
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from shoal.common.backup.s3 import PART_BYTES
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Destination
+from shoal.model.cluster_backups import Destination
 from shoal.model.errors import FailedPrecondition
 from tests.integration.s3_server import KEYS, s3_server
 

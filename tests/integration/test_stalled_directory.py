@@ -13,7 +13,7 @@ from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.common.host import share_watch
 from shoal.common.host.host_problems import HostProblems
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition
 from tests.polling import until
 from tests.stallable_share import StallableShare, stallable_share

@@ -7,9 +7,9 @@ import pytest
 
 from manager.backup.storage.places import open_guarded
 from manager.backup.storage.repositories import open_repositories
-from shoal.model.backup import Credentials, Destination
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition
-from shoal.model.take_over import TAKE_OVER_COMMAND
 from tests.integration.test_image_backups import running
 from tests.unit.manager.api.manager_api import CLUSTER
 from tests.unit.manager.backup.test_take_over import pause

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from shoal import __version__
 from shoal.cli.client.remote_host import open_hosts
-from shoal.cli.cluster.host_facts import read_facts
-from shoal.cli.cluster.installation import Installer
-from shoal.cli.cluster.package_files import read_package
-from shoal.cli.cluster.package_source import choose_source
+from shoal.cli.cluster.installation.host_facts import read_facts
+from shoal.cli.cluster.installation.installer import Installer
+from shoal.cli.cluster.installation.package_files import read_package
+from shoal.cli.cluster.installation.package_source import choose_source
+from shoal.cli.cluster.installation.remote_apt import RemoteApt
 from shoal.cli.cluster.progress import open_progress
-from shoal.cli.cluster.remote_apt import RemoteApt
 from shoal.common.host.own_files import PACKAGE_CACHE
 from shoal.model.api.packages import package_name
 from tests.laptop import Laptop
@@ -35,7 +35,7 @@ async def test_first_host_builds_the_packages_of_both_architectures(
 ) -> None:
     root, laptop = release_root(release), Laptop(tmp_path / "laptop")
     laptop.use(monkeypatch)
-    monkeypatch.setattr("shoal.cli.cluster.package_source.built_packages", list)
+    monkeypatch.setattr("shoal.cli.cluster.installation.package_source.built_packages", list)
     source = await choose_source([], None)
     cache = PACKAGE_CACHE / source.digest
     amd64, arm64 = (package_name(__version__, name) for name in ("amd64", "arm64"))

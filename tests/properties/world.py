@@ -20,7 +20,7 @@ from manager.store.tables import Tables
 from shoal.model.changes import Create, Delete, Event, Group
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
 from shoal.model.objects import Service, ServiceVersion, StoredObject, Task, TaskStatus
-from shoal.model.resources import reservations_of
+from shoal.model.services.resources import reservations_of
 from shoal.model.sidecars import network_owner
 from shoal.model.states import NodeState, TaskState, is_terminal
 from tests.builders import START, Ids

@@ -8,7 +8,7 @@ from contextlib import suppress
 from manager.backup.settings.schedule import run_now, set_schedule
 from manager.monitoring.alerts.configuration import Configuration
 from shoal.model.api.alerts import ChannelSpec, SettingsSpec
-from shoal.model.backup import (
+from shoal.model.cluster_backups import (
     BackupSchedule,
     Credentials,
     Destination,

@@ -9,8 +9,8 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.orchestration.tasks.slots import SlotKey, slot_key_of
-from shoal.model.backup import LastBackup
 from shoal.model.changes import Event
+from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import is_host_port, protocol_of, update_rule
 from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID

@@ -9,7 +9,7 @@ from manager.nodes.membership.restart_records import SETTLE_SECONDS
 from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
-from shoal.model.restarts import RESTART_LIMIT, NodeRestart
+from shoal.model.nodes.restarts import RESTART_LIMIT, NodeRestart
 from tests.simulation.faults import (
     NETWORK,
     PROCESSES,

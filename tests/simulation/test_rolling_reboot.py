@@ -19,8 +19,8 @@ from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.nodes.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
 from shoal.model.objects import EngineDescription, KeyedObject
-from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
 from shoal.model.shutdowns import MachineReport, NodeShutdown
 from shoal.model.spec.service import UpdateConfig
 from tests.builders import make_resources, make_spec

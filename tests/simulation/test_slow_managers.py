@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from shoal.model.ids import NodeID
-from shoal.model.leader_losses import RECENT, LeaderLosses
+from shoal.model.nodes.leader_losses import RECENT, LeaderLosses
 from shoal.model.states import NodeState
 from tests.simulation.scripted import containers, play, start_service, until
 from tests.simulation.world import World

@@ -15,7 +15,6 @@ from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished, slo
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.view import creation_order, machine_of
 from shoal.model.changes import Event
-from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.defaults import (
     Mode,
     UpdateRule,
@@ -28,6 +27,7 @@ from shoal.model.defaults import (
 )
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder

@@ -78,7 +78,7 @@ SINCE_FOURTH = (
     "agent.floating_ip.state:State",
     "manager.backup.definitions.definition:AppDefinition",
     "manager.automation.git.credentials:Credentials",
-    "shoal.cli.apps.last_cluster:_Folders",
+    "shoal.cli.apps.deploy.last_cluster:_Folders",
     "shoal.model.ingress.floating_ip:FloatingPlan",
 )
 """The same for version 0.4.0, with what it writes into backups and into its own configs."""

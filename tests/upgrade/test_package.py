@@ -12,7 +12,7 @@ import pytest
 from manager.ingress.dns import zone_jobs
 from manager.ingress.dns.settings import Access
 from shoal import __version__
-from shoal.cli.cluster.package_files import read_package
+from shoal.cli.cluster.installation.package_files import read_package
 from shoal.common.host.own_files import pack_wheel, source_digest
 from shoal.model.api.dns import Provider
 from tests.e2e.cluster import ROOT, build_images

@@ -6,7 +6,7 @@ from agent.build.buildkit.connections import HTTP2, SessionOffer
 from agent.build.buildkit.server import BuildKitServer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 
 
 class BuildKitHandlers:

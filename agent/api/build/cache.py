@@ -15,7 +15,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.engine_http.timestamps import from_nanoseconds, parse_nanoseconds
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import InvalidArgument
 
 _TEXTS = ("id", "parent", "type", "description")

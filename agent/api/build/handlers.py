@@ -26,7 +26,7 @@ from agent.images.image import Progress
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.random_values import new_hex_id
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from agent.ingress.side_probes import probe_sides
 from agent.metrics.ingress_requests import is_traefik
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.ingress.probes import MAX_PROBES
 

@@ -7,7 +7,7 @@ from aiohttp import web
 from agent.floating_ip.state import FloatingHost
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.floating_ip import check_floating_address
 

@@ -15,7 +15,7 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import NotFound, Unavailable
 
 _SECONDS = 3.0

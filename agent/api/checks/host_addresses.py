@@ -8,7 +8,7 @@ from aiohttp import web
 from shoal.common.cluster.host_addresses import is_floating_ip, is_own_address
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.port_addresses import MAX_ADDRESSES, AddressState
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address

@@ -10,8 +10,8 @@ from shoal.common.engine_http.router import handles
 from shoal.common.host.config import HostConfig
 from shoal.common.host.firewall_rules import firewall_findings
 from shoal.common.linux.programs import run_program
-from shoal.model.api import shoal_routes
-from shoal.model.api.ingress_checks import FirewallFinding
+from shoal.model.api.node_checks.ingress_checks import FirewallFinding
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Unavailable
 
 

@@ -17,8 +17,8 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.linux.mountinfo import filesystem_at, mounts
-from shoal.model.api import shoal_routes
-from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState
+from shoal.model.api.node_checks.host_paths import MAX_PATHS, PathKind, PathState
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.volumes.local_volumes import is_network_filesystem
 

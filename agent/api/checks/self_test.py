@@ -10,7 +10,7 @@ from agent.self_test.runner import SelfTest
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 
 
 class SelfTestHandlers:

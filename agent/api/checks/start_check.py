@@ -18,9 +18,9 @@ from agent.plugins.host import HostPlugins
 from agent.runtime.oci import cdi
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.host_paths import PathKind
-from shoal.model.api.start_check import MAX_PORTS, NodeNeeds
+from shoal.model.api.node_checks.host_paths import PathKind
+from shoal.model.api.node_checks.start_check import MAX_PORTS, NodeNeeds
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import ClusterError, InvalidArgument
 
 

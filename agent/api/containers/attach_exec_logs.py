@@ -29,7 +29,7 @@ from shoal.common.engine_http import frames
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.timestamps import parse_datetime
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_integer

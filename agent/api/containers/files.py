@@ -11,7 +11,7 @@ from agent.engine.files.copy import ContainerFiles, Stat
 from agent.engine.files.volume_use import using_volumes
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import InvalidArgument
 
 _STAT = "X-Docker-Container-Path-Stat"

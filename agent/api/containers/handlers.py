@@ -18,7 +18,7 @@ from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS
 from shoal.common.engine_http.versions import Version
 from shoal.model.access.privileges import of_host_config
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
 from shoal.model.volumes.copies_label import check_plain_volume, labels_of

@@ -15,7 +15,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.port_tunnel import PortTunnel
 from shoal.common.engine_http.router import handles
 from shoal.common.linux.netns import in_namespace
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.formats.wording import first_names

@@ -13,7 +13,7 @@ from typing_extensions import override
 from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
-from shoal.model.api.route import Route
+from shoal.model.api.routes.route import Route
 from shoal.model.errors import NotFound
 
 Find = Callable[[str], object]

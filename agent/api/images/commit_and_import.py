@@ -13,8 +13,8 @@ from agent.images.project_files import store_files
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes, shoal_routes
-from shoal.model.apps.project_binds import UploadedFiles
+from shoal.model.api.routes import docker_routes, shoal_routes
+from shoal.model.apps.files.project_binds import UploadedFiles
 from shoal.model.container import ContainerConfig
 from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, InvalidArgument

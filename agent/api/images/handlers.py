@@ -26,7 +26,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS, PruneFilters
 from shoal.common.engine_http.versions import Version
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference, with_tag
 

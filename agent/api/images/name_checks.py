@@ -9,8 +9,12 @@ from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.image_names import ImageAccess, NameChanges
-from shoal.model.api.git_routes import BASE_IMAGE_LOGIN
-from shoal.model.api.shoal_routes import IMAGE_ACCESS_CHECK, IMAGE_NAMES_CHECK, IMAGE_USE_CHECK
+from shoal.model.api.routes.git_routes import BASE_IMAGE_LOGIN
+from shoal.model.api.routes.shoal_routes import (
+    IMAGE_ACCESS_CHECK,
+    IMAGE_NAMES_CHECK,
+    IMAGE_USE_CHECK,
+)
 from shoal.model.errors import ClusterError, PermissionDenied, Unavailable
 
 _log = structlog.get_logger(__name__)

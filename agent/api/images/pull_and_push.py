@@ -19,7 +19,7 @@ from agent.images.sharing import describe_in_cluster
 from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference, with_tag
 from shoal.model.formats.json_names import fold_keys

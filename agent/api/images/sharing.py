@@ -29,7 +29,7 @@ from shoal.common.engine_http.router import handles
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.pki.certificates import Peer
 from shoal.common.pki.tls import peer_of_transport
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 

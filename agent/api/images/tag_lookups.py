@@ -10,8 +10,8 @@ from agent.images.tag_lookups import TagLookups
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.tag_lookups import PresentTag
+from shoal.model.api.node_checks.tag_lookups import PresentTag
+from shoal.model.api.routes import shoal_routes
 from shoal.model.formats.image_reference import parse_reference
 
 

@@ -13,7 +13,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import peer_of_transport, server_context
-from shoal.model.api.route_table import find_route
+from shoal.model.api.routes.table import find_route
 from shoal.model.errors import PermissionDenied
 
 

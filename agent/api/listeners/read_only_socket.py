@@ -16,12 +16,12 @@ from aiohttp import web
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request
-from shoal.common.engine_http.masking import MaskedStream
+from shoal.common.engine_http.response_masking import MaskedStream
 from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
-from shoal.model.api.route import VIEWER, Route
-from shoal.model.api.route_table import find_route
+from shoal.model.api.routes.route import VIEWER, Route
+from shoal.model.api.routes.table import find_route
 from shoal.model.errors import PermissionDenied, Unavailable
 
 _CONNECTION_HEADERS = frozenset(

@@ -27,7 +27,7 @@ from shoal.common.host.tcp_hosts import TcpHost, parse_host
 from shoal.common.host.tls_files import read_tls_files
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.tls_stream import TlsStream
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _log = structlog.get_logger(__name__)

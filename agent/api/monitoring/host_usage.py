@@ -23,9 +23,9 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.disk_space import file_system_of, full_disk_warning
-from shoal.model.api import shoal_routes
 from shoal.model.api.host_problems import DISK_FULL
 from shoal.model.api.host_usage import SEARCH_SECONDS, USAGE_SECONDS, HealthCheck, HostUsage
+from shoal.model.api.routes import shoal_routes
 
 _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
 _SHORT_SEARCH_SECONDS = 0.3

@@ -17,7 +17,7 @@ from agent.logs.search.messages import ContainerLog, SearchRequest
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.logs.search import CONTENT_TYPE, LogPage, LogSearch
 

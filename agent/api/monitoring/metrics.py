@@ -13,8 +13,8 @@ from agent.metrics.recorder import Counters
 from agent.metrics.samples import host_samples
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.metrics import Sample, sample
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)

@@ -13,8 +13,8 @@ from agent.metrics.recorder import ChartRecorder
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.charts import ChartQuery
+from shoal.model.api.routes import shoal_routes
 
 
 def observe_host(

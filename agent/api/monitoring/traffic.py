@@ -8,7 +8,7 @@ from agent.metrics.traffic_meter import TrafficMeter
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.traffic import REPORT_SECONDS, TrafficQuery
 
 

@@ -7,7 +7,7 @@ from agent.api.cluster import ClusterGateway
 from agent.engine.engine import Engine
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.container import EndpointSettings, EngineJSON
 from shoal.model.errors import InvalidArgument, NotFound
 

@@ -18,7 +18,7 @@ from shoal.common.engine_http.shared_filters import (
     NETWORK_TYPES,
     PRUNE_FILTERS,
 )
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from shoal.model.spec.network import NetworkSpec
 

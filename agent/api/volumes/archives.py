@@ -29,10 +29,9 @@ from agent.volumes.records import check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
-from shoal.model.apps.project_binds import SeedState
-from shoal.model.dockerenv import VolumeUsers, with_users
+from shoal.model.apps.files.project_binds import SeedState
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -40,6 +39,7 @@ from shoal.model.errors import (
     NotFound,
     not_a_manager,
 )
+from shoal.model.services.dockerenv import VolumeUsers, with_users
 
 _SERVICE = "com.docker.swarm.service.name"
 

@@ -13,9 +13,8 @@ from agent.backups.server_start import Delay
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
-from shoal.model.errors import ClusterError
-from shoal.model.volume_jobs import (
+from shoal.model.api.routes import shoal_routes
+from shoal.model.backups.volume_jobs import (
     BackupJob,
     JobEvent,
     RestoreJob,
@@ -23,6 +22,7 @@ from shoal.model.volume_jobs import (
     Staged,
     SwitchJob,
 )
+from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
 

@@ -18,7 +18,7 @@ from agent.replication.peers import (
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.pki.tls import peer_of_transport
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import NodeID
 

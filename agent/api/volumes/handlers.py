@@ -15,11 +15,11 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PruneFilters
-from shoal.model import state_records
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
-from shoal.model.plugins import short_name
+from shoal.model.nodes import state_records
+from shoal.model.nodes.plugins import short_name
 from shoal.model.volumes.copies_label import check_plain_volume
 
 _RELEASE_POLLS, _RELEASE_POLL_SECONDS = 20, 0.05

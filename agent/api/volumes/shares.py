@@ -7,7 +7,7 @@ from agent.plugins.shares import Shares
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument, not_a_manager
 
 

@@ -18,8 +18,8 @@ from shoal.common.engine_http.client import Streams
 from shoal.common.engine_http.reverse_proxy import PlainUpstream, copy_both_ways
 from shoal.common.engine_http.router import handles
 from shoal.common.linux.process_memory import bulk_transfer
-from shoal.model.api import shoal_routes
 from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from agent.engine.execs import Execs
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.apps.data_upgrades import DataSwitch
+from shoal.model.backups.volume_jobs import DumpLoader, Servers
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volume_jobs import DumpLoader, Servers
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
 
 _OWN = OWN_FILES[DumpFormat.POSTGRES]

@@ -19,8 +19,8 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
 from shoal.model.apps.data_upgrades import DataSwitch, MajorFiles
 from shoal.model.assignment import OutdatedVolume
-from shoal.model.dockerenv import with_users
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
+from shoal.model.services.dockerenv import with_users
 from shoal.model.stack_labels import APP_LABEL
 
 

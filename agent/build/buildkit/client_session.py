@@ -22,7 +22,7 @@ from proto.buildkit import (
     ssh_pb2_grpc,
 )
 from shoal.common.cluster.rpc import from_status
-from shoal.model.build_protocol import DIFF_COPY_BATCHES, LIST_ROWS
+from shoal.model.dockerfile.build_protocol import DIFF_COPY_BATCHES, LIST_ROWS
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.formats.registry_auth import RegistryAuth

@@ -20,7 +20,7 @@ from agent.build.buildkit.file_sync import Chunk, FileTransfer
 from agent.disk import state_files
 from agent.disk.tree_removal import remove_path
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.build_protocol import CAPABILITY, ListedFile
+from shoal.model.dockerfile.build_protocol import CAPABILITY, ListedFile
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats import go_file_mode
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from shoal.model.build_protocol import ListedFile
+from shoal.model.dockerfile.build_protocol import ListedFile
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats import go_file_mode
 

@@ -15,7 +15,7 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from proto.buildkit import filesync_pb2
-from shoal.model.build_protocol import CAPABILITY, CHANGE_ID, ListedFile
+from shoal.model.dockerfile.build_protocol import CAPABILITY, CHANGE_ID, ListedFile
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _Packet = filesync_pb2.Packet

@@ -27,7 +27,7 @@ from agent.images.on_disk.steps import run_steps
 from agent.runtime.oci.pidfd import boot_id
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
-from shoal.model.build_protocol import ListedFile
+from shoal.model.dockerfile.build_protocol import ListedFile
 
 _MAX_COPIES = 50
 _MAX_AGE = timedelta(days=2)

@@ -11,8 +11,8 @@ from agent.build.builder.request import BuildRequest
 from agent.build.buildkit.definitions import IMAGE, image_of, remote_source_of
 from agent.build.buildkit.outputs import parse_epoch
 from agent.images.platforms import is_same, parse_platform
-from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.container import Ulimit
+from shoal.model.dockerfile.build_protocol import BUILD_GROUP
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.validate.container_settings import HOST_GATEWAY

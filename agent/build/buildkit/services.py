@@ -23,7 +23,7 @@ from shoal import __version__
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.privileges import refuse_outside
-from shoal.model.build_protocol import BUILD_GROUP
+from shoal.model.dockerfile.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError, Unimplemented
 
 _BUILD_ID = "buildkit-controlapi-buildid"

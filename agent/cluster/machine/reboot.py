@@ -5,8 +5,8 @@ import os
 from pathlib import Path
 
 from agent.cluster.machine.reboot_obstacles import reboot_obstacle
-from shoal.common.host import systemd_unit
 from shoal.common.host.boots import SANDBOX_RESET_FILE, is_sandbox_host
+from shoal.common.host.service import systemd_unit
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _SYSTEMCTL_SECONDS = 30.0

@@ -31,7 +31,7 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.common.pki.image_tickets import Signers
 from shoal.common.pki.tls import client_context
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import (
     ClusterError,

@@ -19,11 +19,11 @@ from msgspec.structs import replace
 from agent.disk.state_files import StateFiles
 from agent.disk.state_files import replace as replace_file
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json, spare_of
-from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Internal
 from shoal.model.ids import TaskID
+from shoal.model.nodes import state_records
 from shoal.model.objects import TaskStatus
 
 NO_STAMP = Stamp(incarnation=0, epoch=0, revision=0)

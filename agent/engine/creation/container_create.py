@@ -47,9 +47,9 @@ from shoal.model.container import (
     HostConfig,
     RestartPolicy,
 )
-from shoal.model.dockerenv import Default
-from shoal.model.dockerenv import requested as requested_dockerenv
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.services.dockerenv import Default
+from shoal.model.services.dockerenv import requested as requested_dockerenv
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 _SHM_SIZE = 64 << 20

@@ -18,11 +18,11 @@ from agent.runtime.oci import init_layer
 from agent.volumes import users_file
 from agent.volumes.child_calls import answering
 from agent.volumes.local_driver import Volumes
-from shoal.model import dockerenv
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
-from shoal.model.dockerenv import Default, Users, Verdict
 from shoal.model.errors import Unavailable
+from shoal.model.services import dockerenv
+from shoal.model.services.dockerenv import Default, Users, Verdict
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 from shoal.model.volumes.data_mounts import data_paths
 from shoal.model.volumes.option_changes import bound_path
@@ -35,7 +35,7 @@ _COMPOSE_LABELS = ("com.docker.compose.project", "com.docker.compose.service")
 
 
 class DockerenvChoice:
-    """Applies the rule of `shoal.model.dockerenv` to this host's volumes and paths."""
+    """Applies the rule of `shoal.model.services.dockerenv` to this host's volumes and paths."""
 
     def __init__(
         self,

@@ -25,7 +25,7 @@ from shoal.common.clock import monotonic
 from shoal.model.api.host_usage import FailingLogServer
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import is_log_plugin
-from shoal.model.plugins import short_name
+from shoal.model.nodes.plugins import short_name
 
 _log = structlog.get_logger(__name__)
 

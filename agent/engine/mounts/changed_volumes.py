@@ -15,7 +15,7 @@ from agent.volumes.records import Volume
 from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import InvalidArgument
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.volumes.option_changes import (
     can_change,
     follows_tasks,

@@ -19,7 +19,7 @@ from agent.volumes.seeding.volume_files import (
     open_directory,
     open_entry,
 )
-from shoal.model.apps.project_binds import CONTAINER_USER, bind_path, seed_images
+from shoal.model.apps.files.project_binds import CONTAINER_USER, bind_path, seed_images
 
 _NEW_MODE = 0o755
 _MAX_EMPTY_DIRECTORIES = 100

@@ -37,8 +37,8 @@ from shoal.model.errors import (
     NotFound,
     PermissionDenied,
 )
+from shoal.model.nodes.state_records import ANY_ID
 from shoal.model.spec.network import NetworkSpec, mtu_of, with_ipv6_option
-from shoal.model.state_records import ANY_ID
 from shoal.model.subnet_conflicts import RouteConflicts
 from shoal.model.validate.local_network import (
     BRIDGE_NAME,

@@ -30,11 +30,11 @@ from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, Crashed, OwnerEnded, RuntimeFailure
 from agent.task_delays import report_delay
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
-from shoal.model.dockerenv import Default
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
+from shoal.model.services.dockerenv import Default
 from shoal.model.states import RestartCondition
 from shoal.model.stored_causes import Why, parse_cause
 

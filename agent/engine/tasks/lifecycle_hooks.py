@@ -18,7 +18,7 @@ from agent.runtime.task_controller import RuntimeFailure
 from shoal.model.assignment import AssignedTask
 from shoal.model.defaults import stop_grace_period
 from shoal.model.errors import ClusterError
-from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, Hook, parse_hooks
+from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP, Hook, parse_hooks
 from shoal.model.spec.task import TaskSpec
 from shoal.model.stored_causes import Why
 

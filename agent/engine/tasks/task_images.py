@@ -11,7 +11,7 @@ from agent.images.on_disk.suspects import Suspect
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.common.aio.concurrent import run_all
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied

@@ -10,7 +10,7 @@ from agent.engine.records import MountPoint
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.task_seeding import SeedImages, SeedRequest, TaskSeeding
-from shoal.model.apps.project_binds import bind_path
+from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
 

@@ -13,17 +13,17 @@ from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
-from shoal.model.endpoint_options import (
-    DEFAULT_ROUTE,
-    INTERFACE_NAME,
-    LINK_LOCAL_IPS,
-    option_of,
-)
 from shoal.model.formats.addresses import with_link_local_prefix
 from shoal.model.host_paths import API_SOCKET_LABEL, API_SOCKETS, bind_source
 from shoal.model.ids import ServiceID
 from shoal.model.logs.options import usable_options
 from shoal.model.run_options import DOMAINNAME, NETWORK, PUBLISH, with_run_options
+from shoal.model.services.endpoint_options import (
+    DEFAULT_ROUTE,
+    INTERFACE_NAME,
+    LINK_LOCAL_IPS,
+    option_of,
+)
 from shoal.model.spec.task import ContainerSpec, Limit
 from shoal.model.validate.container_settings import extra_hosts
 

@@ -13,7 +13,7 @@ from agent.images.image import Image, Origin
 from agent.images.on_disk.catalog import Catalog, ImageRecord
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.access.image_names import ImageAccess, NameChanges
-from shoal.model.apps.project_binds import is_upload_name
+from shoal.model.apps.files.project_binds import is_upload_name
 from shoal.model.errors import Unavailable
 from shoal.model.git.grants import scope_in
 

@@ -21,7 +21,7 @@ from agent.images.trust.requirement_check import find_objection, needs_signature
 from agent.images.trust.signatures import Evidence, Signature
 from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
 from shoal.model.formats.image_reference import Reference, parse_reference
 

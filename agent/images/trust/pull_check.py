@@ -11,7 +11,7 @@ from agent.images.trust.attachments import read_referring, read_tagged
 from agent.images.trust.image_trust import ImageTrust, Signatures
 from agent.images.trust.lookaside import read_lookaside
 from agent.images.trust.signatures import Evidence
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.formats.image_reference import Reference
 
 OpenRepository = Callable[[], AbstractAsyncContextManager[Repository]]

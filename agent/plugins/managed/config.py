@@ -10,7 +10,7 @@ from agent.plugins.kinds import check_supported
 from shoal.common.engine_http import body
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.text_encoding import decode_text
-from shoal.model.plugins import Privilege
+from shoal.model.nodes.plugins import Privilege
 from shoal.model.validate.container_settings import check_capabilities
 from shoal.model.validate.spec_errors import ENGINE_WORDING
 

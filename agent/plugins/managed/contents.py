@@ -21,7 +21,7 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
-from shoal.model.plugins import PluginCopy, Privilege
+from shoal.model.nodes.plugins import PluginCopy, Privilege
 
 
 class PluginContents:

@@ -8,7 +8,7 @@ from agent.plugins.managed.config import privileges_of
 from agent.plugins.managed.lifecycle import ManagedPlugins
 from agent.plugins.managed.record import PluginRecord, local_name
 from shoal.model.errors import ClusterError, Conflict
-from shoal.model.plugins import PluginCopy
+from shoal.model.nodes.plugins import PluginCopy
 
 
 def copy_of(record: PluginRecord) -> PluginCopy:

@@ -34,8 +34,8 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS
-from shoal.model.plugins import COPIED, REVISION, note, short_name
-from shoal.model.state_records import ANY_ID, PLUGIN
+from shoal.model.nodes.plugins import COPIED, REVISION, note, short_name
+from shoal.model.nodes.state_records import ANY_ID, PLUGIN
 
 _log = structlog.get_logger(__name__)
 

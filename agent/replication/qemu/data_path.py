@@ -10,7 +10,7 @@ from agent.replication.qemu.daemons import Daemons
 from agent.replication.qemu.image import Image
 from agent.replication.qemu.launcher import Launcher
 from agent.replication.qemu.local_copy import QemuCopy
-from shoal.common.host.qemu_programs import find_qemu
+from shoal.common.host.programs.qemu_programs import find_qemu
 from shoal.common.linux.inotify import Inotify
 
 

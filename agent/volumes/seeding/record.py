@@ -13,7 +13,7 @@ from agent.volumes.seeding.entries import (
     same_content,
     with_parents,
 )
-from shoal.model.apps.project_binds import (
+from shoal.model.apps.files.project_binds import (
     EDITS_LABEL,
     TRACKED_LABEL,
     UNTRACKED_LABEL,

@@ -35,8 +35,8 @@ from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory
-from shoal.model.apps.project_binds import SeedState, content_digest, is_data_image
-from shoal.model.apps.sent_files import SNIFFED_BYTES, is_text
+from shoal.model.apps.files.project_binds import SeedState, content_digest, is_data_image
+from shoal.model.apps.files.sent_files import SNIFFED_BYTES, is_text
 
 _log = structlog.get_logger(__name__)
 

@@ -17,7 +17,7 @@ from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.apps.project_binds import (
+from shoal.model.apps.files.project_binds import (
     EDITS_LABEL,
     TRACKED_LABEL,
     UNTRACKED_LABEL,

@@ -26,7 +26,7 @@ from agent.volumes.seeding.volume_files import (
     open_directory,
     open_entry,
 )
-from shoal.model.apps.sent_files import SMALL_FILE_BYTES, SentFile, SentFiles, group_of
+from shoal.model.apps.files.sent_files import SMALL_FILE_BYTES, SentFile, SentFiles, group_of
 from shoal.model.volumes.database_files import Databases
 
 MAX_LISTED_FILES = 20_000

@@ -30,7 +30,7 @@ from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, list_seed
 from agent.volumes.seeding.seeded_volume import SeededVolume, UnpackedSeed
 from agent.volumes.seeding.seeding_queue import SeedingQueue
-from shoal.model.apps.project_binds import content_digest, is_data_image
+from shoal.model.apps.files.project_binds import content_digest, is_data_image
 
 _log = structlog.get_logger(__name__)
 

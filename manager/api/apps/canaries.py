@@ -19,8 +19,8 @@ from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.canaries import CanaryDecision
+from shoal.model.api.apps.canaries import CanaryDecision
+from shoal.model.api.routes import shoal_routes
 from shoal.model.canary.records import CanaryMode
 from shoal.model.traffic import Traffic
 

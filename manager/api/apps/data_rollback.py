@@ -24,12 +24,12 @@ from manager.state.keyed_changes import put
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import DataRollbackPlan, DataRollbackRequest
+from shoal.model.api.apps.deploys import DataRollbackPlan, DataRollbackRequest
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.data_upgrades import DataSwitch
+from shoal.model.apps.data_work import ROLLBACK_RUN, rollback_command
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.changes import Change
-from shoal.model.data_work import ROLLBACK_RUN, rollback_command
-from shoal.model.volume_backups import RestoredVolume
 
 
 class DataRollbackHandlers:

@@ -31,8 +31,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.access.image_names import NameChanges
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     API_VERSION,
     ApiVersions,
     DeployEvent,
@@ -43,6 +42,7 @@ from shoal.model.api.apps import (
     Verdict,
 )
 from shoal.model.api.hosts import InventoryItem
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Group

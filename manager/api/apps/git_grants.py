@@ -11,8 +11,8 @@ from manager.state.source_grants import held_grants
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
-from shoal.model.api import git_routes
-from shoal.model.api.git_grants import GrantsChange
+from shoal.model.api.apps.git_grants import GrantsChange
+from shoal.model.api.routes import git_routes
 from shoal.model.capabilities import Capability
 
 

@@ -28,14 +28,14 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
-from shoal.model.api import git_routes
-from shoal.model.api.git_sources import (
+from shoal.model.api.apps.git_sources import (
     RUNNING,
     LogEvent,
     SourceRequest,
     SourceStatus,
     SyncRequest,
 )
+from shoal.model.api.routes import git_routes
 from shoal.model.capabilities import Capability
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port

@@ -18,21 +18,21 @@ from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.risk_confirmation import identified, unconfirmed
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.app_lifecycle import (
+from shoal.model.api.apps.deploys import DeployEvent
+from shoal.model.api.apps.lifecycle import (
     CopyRequest,
     LifecycleRequest,
     RunRequest,
     ScaleRequest,
 )
-from shoal.model.api.apps import DeployEvent
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.capabilities import Capability
 
 
 class LifecycleHandlers:
-    """The handlers of `shoal.model.api.app_lifecycle`."""
+    """The handlers of `shoal.model.api.apps.lifecycle`."""
 
     def __init__(self, backend: Backend) -> None:
         self._operations = backend.operations

@@ -15,12 +15,12 @@ from manager.store.draft import Draft
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.outdated import CheckRequest, OutdatedReport
+from shoal.model.api.apps.outdated import CheckRequest, OutdatedReport
+from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.image_checks import DAILY, DailyImageCheck
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Group
 from shoal.model.errors import NotFound, ResourceExhausted, Unavailable
-from shoal.model.image_checks import DAILY, DailyImageCheck
 
 
 class OutdatedHandlers:

@@ -6,7 +6,7 @@ from manager.api.backend import Backend
 from manager.operations.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 
 
 class ProbeHandlers:

@@ -11,8 +11,8 @@ from manager.state.view import reviews_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
-from shoal.model.api import git_routes
-from shoal.model.api.review_apps import ReviewRequest
+from shoal.model.api.apps.review_apps import ReviewRequest
+from shoal.model.api.routes import git_routes
 from shoal.model.capabilities import Capability
 from shoal.model.errors import PermissionDenied
 

@@ -7,8 +7,8 @@ from manager.api.backend import Backend
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.app_settings import SettingsList
+from shoal.model.api.apps.settings import SettingsList
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.settings import AppSettings, check_not_withheld
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import did_you_mean

@@ -18,12 +18,12 @@ from manager.state.view import awaits_take_over
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
-from shoal.model.backup import MANUAL, Credentials, ScheduleRequest
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
+from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Group
-from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volume_backups import VolumeSchedule
+from shoal.model.cluster_backups import MANUAL, Credentials, ScheduleRequest
 
 if TYPE_CHECKING:
     from manager.backup.settings.schedule_changes import ScheduleChanges

@@ -20,8 +20,8 @@ from manager.images.transfer import ImageTransfer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
+from shoal.model.api.routes import shoal_routes
 from shoal.model.capabilities import Capability
 from shoal.model.errors import ErrorCode, PermissionDenied
 

@@ -25,11 +25,9 @@ from manager.store.draft import Draft
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_backups import RestoreRequest
-from shoal.model.changes import Change, Group
-from shoal.model.formats.wording import utc_text
-from shoal.model.recreation import (
+from shoal.model.backups.recreation import (
     RECREATED,
     LostDataRequest,
     LostDataRestore,
@@ -37,8 +35,10 @@ from shoal.model.recreation import (
     Recreation,
     StartRequest,
 )
-from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volume_backups import AppRestore
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.changes import Change, Group
+from shoal.model.formats.wording import utc_text
 
 
 class RecreationHandlers:

@@ -22,7 +22,7 @@ from manager.state.capabilities import has_capability
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
@@ -30,10 +30,10 @@ from shoal.model.api.volume_backups import (
     RestoreTestRequest,
     VolumeSelection,
 )
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
-from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
 class VolumeBackupHandlers:

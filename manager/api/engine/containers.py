@@ -23,7 +23,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router, handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 

@@ -21,7 +21,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.changes import Event
 
 HISTORY_LENGTH = 256

@@ -28,7 +28,7 @@ from shoal.common.engine_http.log_lines import (
     split_timestamp,
 )
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.changes import Event
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.numbers import parse_integer

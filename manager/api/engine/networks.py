@@ -23,7 +23,7 @@ from shoal.common.engine_http.shared_filters import (
     PRUNE_FILTERS,
     PruneFilters,
 )
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import NotFound
 from shoal.model.objects import Network
 from shoal.model.spec.network import PREDEFINED_IDS, NetworkSpec

@@ -20,7 +20,7 @@ from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_node
 from manager.state.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID

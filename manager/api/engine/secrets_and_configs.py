@@ -16,7 +16,7 @@ from manager.operations.list_filters import (
 from manager.operations.lookup import find_config, find_secret
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.objects import Config, Secret
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 

@@ -23,11 +23,11 @@ from manager.volumes.replication.notices import replication_notices
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
-from shoal.model.hidden_clients import hidden_client_warnings
 from shoal.model.objects import Service
+from shoal.model.problems.hidden_clients import hidden_client_warnings
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.task import task_warnings
 from shoal.model.volumes.local_volumes import volume_warnings

@@ -18,9 +18,9 @@ from manager.operations.networks import route_conflicts_of
 from manager.state.view import View, contact_address_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
+from shoal.model.backups.recreation import RECREATED, Recreation
 from shoal.model.errors import FailedPrecondition, Unavailable
-from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.spec.cluster import ClusterSpec, UnlockRequest
 from shoal.model.validate.cluster import raft_warnings
 

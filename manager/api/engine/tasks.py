@@ -13,7 +13,7 @@ from manager.operations.lookup import find_task
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.objects import Network, Service, Task
 from shoal.model.states import NodeState
 

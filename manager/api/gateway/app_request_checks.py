@@ -19,7 +19,7 @@ from shoal.common.engine_http import versions
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request, build_target
-from shoal.model.api.route import Route, Scope
+from shoal.model.api.routes.route import Route, Scope
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.objects import Config, Network, Secret, Service, Task

@@ -13,9 +13,9 @@ from manager.access.ownership import image_apps
 from manager.access.visible_objects import VisibleObjects
 from manager.store.tables import Tables
 from shoal.common.engine_http.client import Response
-from shoal.common.engine_http.masking import MaskedStream, masked
-from shoal.model.api import docker_routes as docker
-from shoal.model.api.route import Route, Scope
+from shoal.common.engine_http.response_masking import MaskedStream, masked
+from shoal.model.api.routes import docker_routes as docker
+from shoal.model.api.routes.route import Route, Scope
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ErrorCode, Unavailable
 

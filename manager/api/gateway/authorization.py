@@ -22,12 +22,16 @@ from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
+from shoal.common.engine_http.response_masking import (
+    MaskedStream,
+    masked,
+    masked_volume_options,
+)
 from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.access.api import Role
 from shoal.model.access.records import AccessSettings, AppUser, EndedSession, OidcProvider, User
-from shoal.model.api.route import Route
-from shoal.model.api.route_table import find_route
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.table import find_route
 from shoal.model.errors import ErrorCode, PermissionDenied, Unauthenticated, Unavailable
 from shoal.model.git.reviews import REVIEW_HEADER
 from shoal.model.ingress.delivery import INGRESS_KEY_HEADER

@@ -24,7 +24,7 @@ from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges
 from shoal.model.access.privileges import refuse
-from shoal.model.api.route import Check
+from shoal.model.api.routes.route import Check
 from shoal.model.container import ContainerCreate, EndpointSettings, EngineJSON, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference

@@ -22,8 +22,8 @@ from shoal.model.access.records import (
 )
 from shoal.model.errors import ClusterError
 from shoal.model.git.sources import GitSource
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import Node
-from shoal.model.public_addresses import NodeAddresses
 
 _log = structlog.get_logger(__name__)
 

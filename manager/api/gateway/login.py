@@ -20,8 +20,8 @@ from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import OIDC_CALLBACK_PATH, UserRequest
+from shoal.model.access.audit import Caller
 from shoal.model.access.records import User
-from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, PermissionDenied, Throttled, Unauthenticated
 
 _log = structlog.get_logger(__name__)

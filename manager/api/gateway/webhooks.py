@@ -14,7 +14,7 @@ from manager.api.backend import Backend
 from manager.automation.git.credentials import credentials_of
 from shoal.common.engine_http.call import BODY_SECONDS, Call
 from shoal.common.engine_http.client_request import Request
-from shoal.model.api.git_routes import SOURCE_WAKE
+from shoal.model.api.routes.git_routes import SOURCE_WAKE
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.git.sources import GitSource
 

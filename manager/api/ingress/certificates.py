@@ -8,7 +8,7 @@ from manager.api.backend import Backend
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import NotFound
 from shoal.model.ingress.certificates import IngressRoot, OwnCertificate
 

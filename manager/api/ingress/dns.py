@@ -10,8 +10,8 @@ from manager.ingress.dns.status import dns_status
 from manager.operations.ingress.dns_zones import DnsZones
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.dns import NamesRequest, PauseRequest, RemovalRequest, ZoneRequest
+from shoal.model.api.routes import shoal_routes
 from shoal.model.capabilities import Capability
 
 

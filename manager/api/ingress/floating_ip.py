@@ -7,7 +7,7 @@ from manager.ingress.floating_ip.reports import current_status
 from manager.operations.ingress.floating_ip import FloatingIPSwitch
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.ingress.floating_ip import FloatingIPRequest
 
 

@@ -11,7 +11,7 @@ from manager.state.view import floating_ip_of
 from shoal.common.deploy_checks.dns_advice import advice_for_new_domain
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 from shoal.model.ingress.api import IngressRequest
 
 

@@ -20,7 +20,6 @@ from manager.volumes.replication.status import without_quorum
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.hosts import (
     AvailabilityChange,
     Inventory,
@@ -28,6 +27,7 @@ from shoal.model.api.hosts import (
     NodeLabels,
     Pruned,
 )
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole

@@ -16,10 +16,10 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.view import View
 from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.hosts import NODE_DOWN, OUTDATED, REPLICATED, InventoryItem
+from shoal.model.apps.service_images import image_names
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.ids import NodeID
 from shoal.model.objects import Config, Node, Secret
-from shoal.model.service_images import image_names
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL

@@ -8,10 +8,10 @@ from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks, constraints_of
 from manager.state.view import View, adopted_volumes
-from shoal.model.constraints import first_unmet
 from shoal.model.defaults import is_global
 from shoal.model.formats.wording import counted
 from shoal.model.objects import Node, Service
+from shoal.model.services.constraints import first_unmet
 from shoal.model.volumes.locations import VolumeClaim
 
 

@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from manager.store.memory import Memory
-from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import Revisions
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.problems.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 
 
 @contextmanager

@@ -26,8 +26,8 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.versions import app_of
 from shoal.model.objects import Object
 

@@ -18,7 +18,7 @@ from shoal.model.api.charts import (
     add_minutes,
     charts_of,
 )
-from shoal.model.api.shoal_routes import HOST_CHARTS, HOST_HOURLY_CHARTS
+from shoal.model.api.routes.shoal_routes import HOST_CHARTS, HOST_HOURLY_CHARTS
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 

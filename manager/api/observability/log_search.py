@@ -32,7 +32,7 @@ from shoal.common.engine_http.timestamps import (
     to_nanoseconds,
 )
 from shoal.model.api.missing_answers import LINES, MissingAnswer
-from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
+from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.errors import ClusterError, ErrorCode, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.logs.search import (

@@ -9,7 +9,7 @@ from manager.api.observability.log_search import serve_logs
 from manager.api.observability.metrics import manager_samples
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
+from shoal.model.api.routes import shoal_routes
 
 
 class ObservabilityHandlers:

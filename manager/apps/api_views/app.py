@@ -32,12 +32,13 @@ from manager.state.view import (
     is_stopped,
     public_addresses_of,
 )
-from shoal.model.api.apps import AppStatus, ServiceStatus
-from shoal.model.api.review_apps import ReviewStatus
-from shoal.model.apps.journal import Outcome
+from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.review_apps import ReviewStatus
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.one_shot import BECAME_JOB, is_one_shot
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.take_over import UNTIL_TAKE_OVER
 from shoal.model.defaults import (
     image_of,
     ingress_ports,
@@ -54,7 +55,6 @@ from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import UpdateState
-from shoal.model.take_over import UNTIL_TAKE_OVER
 
 _UPDATE_WORDS = {
     UpdateState.UPDATING: "updating",

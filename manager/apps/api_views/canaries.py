@@ -11,10 +11,10 @@ from manager.orchestration.canary_analysis.failure_metrics import (
 )
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View
-from shoal.model.api.canaries import CanaryStatus
-from shoal.model.api.route import VIEWER
+from shoal.model.access.audit import Caller
+from shoal.model.api.apps.canaries import CanaryStatus
+from shoal.model.api.routes.route import VIEWER
 from shoal.model.apps.versions import short_name
-from shoal.model.audit import Caller
 from shoal.model.canary.records import (
     PREVIEW_PARAMETER,
     Canary,

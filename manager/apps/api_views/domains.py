@@ -22,7 +22,13 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
-from shoal.model.api.domains import DnsCheck, DnsState, DomainList, DomainSource, DomainStatus
+from shoal.model.api.apps.domains import (
+    DnsCheck,
+    DnsState,
+    DomainList,
+    DomainSource,
+    DomainStatus,
+)
 from shoal.model.apps.domains import label_routes, own_routes
 from shoal.model.apps.versions import short_name
 from shoal.model.ingress.floating_ip import floating_advice

@@ -11,7 +11,7 @@ from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.view import View
-from shoal.model.api.apps import HistoryBackup, HistoryEntry
+from shoal.model.api.apps.deploys import HistoryBackup, HistoryEntry
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.defaults import image_of
 from shoal.model.objects import EPOCH

@@ -1,7 +1,7 @@
 """Builds the API's view of an app's stored rollout. Pure."""
 
 from manager.state.view import View
-from shoal.model.api.rollouts import RolloutStatus, RolloutStep
+from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
 from shoal.model.rollouts import AppRollout
 
 

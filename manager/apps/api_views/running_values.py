@@ -7,7 +7,7 @@ from manager.apps.desired_state.failed_values import judged_history
 from manager.apps.history.settings import VARIABLE
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.api.app_settings import Setting
+from shoal.model.api.apps.settings import Setting
 
 
 def running_values(

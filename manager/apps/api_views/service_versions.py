@@ -1,12 +1,12 @@
 """The stored spec versions of a service, which users can roll back to. Pure."""
 
 from manager.state.view import View
-from shoal.model.api.services import SpecVersion
+from shoal.model.api.apps.services import SpecVersion
+from shoal.model.apps.spec_differences import differing_fields
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec_differences import differing_fields
 
 
 def spec_versions(view: View, service: Service) -> list[SpecVersion]:

@@ -21,7 +21,7 @@ from manager.apps.services.spec_entries import container_of, entry_for, environm
 from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.api.app_settings import Setting, SettingsList
+from shoal.model.api.apps.settings import Setting, SettingsList
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import short_name
 from shoal.model.objects import Service

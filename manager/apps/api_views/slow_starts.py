@@ -7,8 +7,8 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.version_backups import backups_of
 from manager.state.lifecycle.first_starts import started_service
 from manager.state.view import View
+from shoal.model.apps.data_work import rollback_command
 from shoal.model.apps.versions import app_of
-from shoal.model.data_work import rollback_command
 from shoal.model.defaults import image_content
 from shoal.model.formats.wording import utc_text
 from shoal.model.objects import Task

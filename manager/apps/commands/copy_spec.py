@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.state.view import View, adopted_volumes, creation_order
 from manager.state.writer_handover import has_started
-from shoal.model.api.app_lifecycle import CopyRequest
+from shoal.model.api.apps.lifecycle import CopyRequest
 from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount
 from shoal.model.defaults import mounts_in
@@ -22,11 +22,11 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.run_options import AFTER_HEALTHY, PREFIX
+from shoal.model.services.task_context import context_of_slot
+from shoal.model.services.template import expand, is_per_task
 from shoal.model.sidecars import joined_namespaces
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
-from shoal.model.task_context import context_of_slot
-from shoal.model.template import expand, is_per_task
 from shoal.model.volumes.local_volumes import volumes_of_slot
 from shoal.model.volumes.locations import VolumeClaim
 

@@ -75,18 +75,18 @@ from shoal.common.clock import Clock
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.masked_text import masking_errors
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     DataRollbackRequest,
     DeployRequest,
     Plan,
     Progress,
     RollbackRequest,
 )
-from shoal.model.apps.ledger import FAILED
-from shoal.model.apps.project_binds import BindRoot
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.apps.files.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.version_ledger import FAILED
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Change, Group

@@ -17,9 +17,9 @@ from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.domains import DomainChange
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.domains import DomainChange
 from shoal.model.apps.domains import AddedDomain
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change

@@ -24,10 +24,10 @@ from manager.apps.plan.preview import difference, text_difference
 from manager.apps.services.service_specs import named
 from manager.state.view import View
 from shoal.common.compose.without_folder import spelled_out_secrets
-from shoal.common.engine_http.masking import MASKED
+from shoal.common.engine_http.response_masking import MASKED
 from shoal.common.masked_text import masking_errors
-from shoal.model.api.services import Source
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.services import Source
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.versions import short_name
 from shoal.model.compose.interpolation import referenced_names

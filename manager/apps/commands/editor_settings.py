@@ -20,7 +20,7 @@ from manager.apps.render.refresh import Refresher
 from manager.apps.services.spec_entries import entry_for
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.versions import short_name
 from shoal.model.spec.service import ServiceSpec
 

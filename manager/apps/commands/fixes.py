@@ -35,10 +35,10 @@ from manager.store.tables import tables_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.app_settings import SecretsChange
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.api.services import ServiceChange
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.apps.services import ServiceChange
+from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import AppVersion, app_of, short_name

@@ -21,12 +21,12 @@ from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.tables import tables_of
 from shoal.common.aio.concurrent import run_all
-from shoal.model.api.apps import DeployRequest, UpdateRequest, Verdict
+from shoal.model.api.apps.deploys import DeployRequest, UpdateRequest, Verdict
+from shoal.model.apps.data_work import BackupRule
 from shoal.model.apps.updates import ScheduledUpdates, update_command
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
-from shoal.model.data_work import BackupRule
 from shoal.model.defaults import image_of
 from shoal.model.errors import TEMPORARY_CODES, ClusterError, Conflict, InvalidArgument
 from shoal.model.formats.wording import first_names

@@ -7,8 +7,8 @@ from manager.apps.compose.conversion import convert_with_gaps
 from manager.apps.compose.element import Findings
 from manager.apps.files.pasted_project import PastedProject
 from manager.apps.intents.domains import parse_domains, web_service
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.new_apps import NewApp
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.new_apps import NewApp
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY, with_flag_domain
 from shoal.model.defaults import image_registry

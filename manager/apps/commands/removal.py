@@ -34,19 +34,19 @@ from manager.state.stop_times import stop_time
 from manager.state.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
-from shoal.model.api.apps import AppRemoval, DeployEvent
+from shoal.model.api.apps.deploys import AppRemoval, DeployEvent
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
-from shoal.model.dockerenv import AppDockerenv
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.volume_backups import AppRestore
+from shoal.model.services.dockerenv import AppDockerenv
 
 STOP_SECONDS = 30.0
 """How long the request waits for tasks to stop."""

@@ -12,7 +12,7 @@ from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
 from shoal.common.deploy_checks.verification import needs_check, verify
-from shoal.model.api.apps import AppStatus, DeployEvent, Verdict
+from shoal.model.api.apps.deploys import AppStatus, DeployEvent, Verdict
 
 
 class RequestCheck(LocalCluster):

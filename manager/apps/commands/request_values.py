@@ -15,7 +15,7 @@ from manager.apps.history.service_source import DeployedProject, ServiceSource
 from manager.apps.history.settings import read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.operations.operations import Operations
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.settings import ProjectVariables, label_notice
 from shoal.model.apps.versions import short_name
 from shoal.model.spec.service import ServiceSpec

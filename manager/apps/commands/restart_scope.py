@@ -17,7 +17,7 @@ from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
-from shoal.model.apps.project_binds import file_images
+from shoal.model.apps.files.project_binds import file_images
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job
 from shoal.model.formats.wording import first_names

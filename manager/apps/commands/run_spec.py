@@ -11,17 +11,17 @@ from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View, is_stopped
 from shoal.model import run_options, shoal_labels
-from shoal.model.api.app_lifecycle import RunRequest
+from shoal.model.api.apps.lifecycle import RunRequest
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.apps.names import SERVICE_NAME_LENGTH
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import HealthConfig, Mount
 from shoal.model.defaults import is_job, mounts_in
-from shoal.model.endpoint_options import INTERFACE_NAME, OPTIONS
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.lifecycle_hooks import POST_START, PRE_STOP
 from shoal.model.objects import Service, Task
+from shoal.model.services.endpoint_options import INTERFACE_NAME, OPTIONS
+from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP
 from shoal.model.spec.service import EndpointSpec, ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, Placement, RestartPolicy, TaskSpec
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL

@@ -25,8 +25,8 @@ from manager.state.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.api.app_lifecycle import CopyRequest, RunEvent, RunRequest
-from shoal.model.api.apps import KEEP_ALIVE_SECONDS
+from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
+from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent, RunRequest
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
 from shoal.model.capabilities import Capability

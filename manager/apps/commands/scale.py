@@ -22,7 +22,7 @@ from manager.state.serving import count_tasks
 from manager.state.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.defaults import replicas_of, update_rule

@@ -21,7 +21,7 @@ from manager.store.tables import tables_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, current_caller
 from shoal.model.access.privileges import refuse
-from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
+from shoal.model.api.apps.settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.apps.settings import (
     check_app_name,
     label_notice,

@@ -15,8 +15,8 @@ from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.api.app_settings import SettingsChange
-from shoal.model.api.apps import DeployEvent, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
+from shoal.model.api.apps.settings import SettingsChange
 from shoal.model.changes import Change, Group
 from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.stored_causes import Why, parse_cause

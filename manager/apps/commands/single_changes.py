@@ -14,7 +14,7 @@ from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.view import View
 from shoal.common.clock import Clock
-from shoal.model.api.services import SecretChange, ServiceChange, successor_name
+from shoal.model.api.apps.services import SecretChange, ServiceChange, successor_name
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.changes import Group, Update

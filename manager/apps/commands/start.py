@@ -36,7 +36,7 @@ from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import is_job

@@ -28,15 +28,15 @@ from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.apps.journal import Writer
+from shoal.model.access.audit import Caller
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import ENGINE_API, app_of
-from shoal.model.audit import Caller
 from shoal.model.changes import Change, Create
-from shoal.model.dockerenv import Default
 from shoal.model.errors import ClusterError
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
+from shoal.model.services.dockerenv import Default
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 

@@ -7,7 +7,7 @@ from graphlib import CycleError, TopologicalSorter
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import AddressPort
 from shoal.model.spec.network import NetworkSpec

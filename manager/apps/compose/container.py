@@ -12,15 +12,15 @@ from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
 from manager.apps.compose.mounts import Mounts
 from shoal.model import shoal_labels
-from shoal.model.apps.member_label import CLUSTER_LABEL
+from shoal.model.apps.members.label import CLUSTER_LABEL
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.settings import PREFIX as RELEASE_PREFIX
 from shoal.model.container import HealthConfig
-from shoal.model.dockerenv import DOCKERENV_LABEL
 from shoal.model.errors import InvalidArgument
-from shoal.model.linux import capability
+from shoal.model.services.dockerenv import DOCKERENV_LABEL
+from shoal.model.services.linux import capability
+from shoal.model.services.template import Context, as_literal, expand
 from shoal.model.spec.task import ContainerSpec, DNSConfig, Privileges, Ulimit
-from shoal.model.template import Context, as_literal, expand
 
 _SWARM_PLACEHOLDER = re.compile(r"\.(Service|Node|Task)\.")
 

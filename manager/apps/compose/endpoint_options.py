@@ -2,12 +2,8 @@
 
 from manager.apps.compose.document import is_external
 from manager.apps.compose.element import Element
-from shoal.model import endpoint_options
-from shoal.model.endpoint_options import (
-    IPV6_ADDRESS,
-    LINK_LOCAL_IPS,
-    MAC_ADDRESS,
-)
+from shoal.model.services import endpoint_options
+from shoal.model.services.endpoint_options import IPV6_ADDRESS, LINK_LOCAL_IPS, MAC_ADDRESS
 from shoal.model.spec.network import ENABLE_IPV6, TRUE
 
 

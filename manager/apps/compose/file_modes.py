@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, MountedFile
-from shoal.model.apps.compose_files import PROGRAMS
-from shoal.model.apps.file_modes import LocalMode
+from shoal.model.apps.files.compose_files import PROGRAMS
+from shoal.model.apps.files.file_modes import LocalMode
 from shoal.model.apps.versions import short_name
 from shoal.model.shoal_labels import FILE_MODES
 from shoal.model.spec.service import ServiceSpec

@@ -1,8 +1,8 @@
 """Converts `x-shoal-cluster`, which names a service's member group. Pure."""
 
 from manager.apps.compose.element import Element
-from shoal.model.apps.member_groups import can_be_member
-from shoal.model.apps.member_label import (
+from shoal.model.apps.members.groups import can_be_member
+from shoal.model.apps.members.label import (
     CLUSTER_KEY,
     NO_GROUP,
     cluster_correction,

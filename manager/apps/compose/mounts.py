@@ -19,7 +19,7 @@ from manager.apps.compose.project_binds import (
 )
 from manager.apps.compose.secrets_and_configs import config_of_bind, mounted_files
 from shoal.model.container import DriverConfig, ImageOptions, Mount, TmpfsOptions, VolumeOptions
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 _REFUSED_TYPES = {

@@ -11,7 +11,7 @@ from manager.apps.compose.app_spec import ProjectBind
 from manager.apps.compose.document import Document, is_external
 from manager.apps.compose.element import Element
 from shoal.model.container import BindOptions, Mount
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 
 _MAX_PATH = 1024

@@ -8,8 +8,8 @@ import msgspec
 from manager.apps.compose.element import Element
 from manager.apps.compose.sidecars import names_other_service
 from shoal.model.formats.addresses import bracketed
-from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, Hook
 from shoal.model.run_options import DOMAINNAME, PREFIX, PUBLISH, AddressPort, join_values
+from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP, Hook
 from shoal.model.shoal_labels import OF_SERVICES, label_correction
 
 _Option = tuple[Element, str, str]

@@ -14,7 +14,7 @@ from manager.apps.compose.document import Document, is_external, note_settings_o
 from manager.apps.compose.element import Element
 from manager.apps.compose.payload_directories import member_file, member_name, members_of
 from manager.apps.compose.spec_checks import refusing
-from shoal.model.apps.compose_files import PROGRAMS
+from shoal.model.apps.files.compose_files import PROGRAMS
 from shoal.model.shoal_labels import REPLACE
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.stack_labels import APP_LABEL

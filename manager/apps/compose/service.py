@@ -20,14 +20,14 @@ from manager.apps.compose.release import release_labels
 from manager.apps.compose.run_labels import run_labels
 from manager.apps.compose.security_options import security_options
 from manager.apps.compose.sidecars import sidecar_labels
-from shoal.model.apps.member_label import CLUSTER_LABEL
+from shoal.model.apps.members.label import CLUSTER_LABEL
 from shoal.model.apps.names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.apps.one_shot import job_mode
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.defaults import is_job
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.shoal_labels import ALIASES, OVERLAP, UPDATE_SCHEDULE
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec

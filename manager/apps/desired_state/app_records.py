@@ -25,12 +25,12 @@ from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.apps.journal import journal_key
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.apps.spec_journal import journal_key
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError
 from shoal.model.objects import KeyedObject
-from shoal.model.rebalancing import RebalancedServices
+from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 

@@ -24,7 +24,7 @@ from manager.apps.services.service_specs import named
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.view import View, is_stopped
 from manager.store.encryption import Sealer
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.ids import SecretID
 from shoal.model.spec.service import ServiceSpec
 

@@ -12,8 +12,8 @@ from manager.apps.history.settings import SECRET, read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.journal import Outcome
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.canary.records import Canary
 from shoal.model.rollouts import AppRollout, StoredStep
 from shoal.model.spec.service import ServiceSpec

@@ -18,8 +18,8 @@ from manager.apps.services.spec_entries import (
     secret_ids,
 )
 from shoal.model.apps.domains import AddedDomain
-from shoal.model.apps.ledger import Author
 from shoal.model.apps.settings import secret_name
+from shoal.model.apps.version_ledger import Author
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import SecretReference

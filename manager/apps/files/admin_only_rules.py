@@ -20,10 +20,10 @@ from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.apps.journal import Writer
+from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import app_of
-from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.changes import Change, Delete
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec

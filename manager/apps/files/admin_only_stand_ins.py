@@ -21,7 +21,7 @@ from manager.state.source_grants import held_grants
 from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.settings import (
     AppSettings,
     ProjectVariables,

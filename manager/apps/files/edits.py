@@ -28,9 +28,9 @@ from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.state.view import View
+from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.apps.names import service_key
 from shoal.model.apps.one_shot import keeping_one_shot
-from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.manual import with_open_replicas
 from shoal.model.autoscaling.settings import scale_settings

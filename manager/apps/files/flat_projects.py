@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from manager.apps.files.uses import Uses
 from manager.apps.history.service_source import ServiceSource
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import MIN_MASKED_LENGTH, ProjectVariables
 from shoal.model.compose.interpolation import Interpolator, referenced_names
 from shoal.model.compose.key_paths import errors_at

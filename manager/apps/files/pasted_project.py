@@ -14,8 +14,8 @@ from typing_extensions import override
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.without_folder import KeptReader, definitions, spelled_out_secrets
 from shoal.common.masked_text import masking_errors
-from shoal.model.api.new_apps import NewApp
-from shoal.model.apps.compose_files import MAX_BYTES, NOT_KEPT, WrittenProject
+from shoal.model.api.apps.new_apps import NewApp
+from shoal.model.apps.files.compose_files import MAX_BYTES, NOT_KEPT, WrittenProject
 from shoal.model.compose.compose_text import document_text
 from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument

@@ -14,15 +14,15 @@ from manager.apps.history.service_source import Applied, DeployedProject, Servic
 from manager.apps.volumes.folder_sources import deployed_sources, with_relative_sources
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.compose.without_folder import KeptReader, definitions
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.versions import app_of
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import KeyPath, errors_at
 from shoal.model.errors import InvalidArgument
+from shoal.model.services.template import Context, as_literal, expand
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.template import Context, as_literal, expand
 
 FOLDER_KEYS = ("build", "develop", "env_file", "extends", "label_file", "profiles", "volumes")
 """Service keys that choose files or data. New values reach them only with a deploy."""

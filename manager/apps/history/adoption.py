@@ -14,8 +14,8 @@ from manager.apps.services.spec_entries import container_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.view import View
-from shoal.model.apps.ledger import AppLedger, VersionFacts
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.version_ledger import AppLedger, VersionFacts
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
 from shoal.model.defaults import update_rule
 from shoal.model.spec.service import ServiceSpec

@@ -4,8 +4,8 @@ from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.lifecycle.first_starts import has_slow_start
 from manager.state.view import View, is_stopped
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.rollouts import AppRollout
-from shoal.model.volume_backups import AppRestore
 
 
 def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:

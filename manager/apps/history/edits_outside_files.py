@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from manager.apps.services.service_specs import without_platforms
 from manager.state import keyed_changes
 from manager.state.view import View
+from shoal.model.access.audit import Caller
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, FileImageEdits, ManualEdit
-from shoal.model.audit import Caller
+from shoal.model.apps.spec_differences import named_fields
 from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
 from shoal.model.changes import Change
 from shoal.model.defaults import Mode, mode_of, replicas_of
@@ -23,7 +24,6 @@ from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.spec_differences import named_fields
 from shoal.model.stack_labels import IMAGE_LABEL
 
 MAX_EDITS = 300

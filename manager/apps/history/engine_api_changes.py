@@ -13,13 +13,13 @@ from manager.apps.history.releases import History, Specs
 from manager.apps.history.versions import next_version, running_rollout
 from manager.orchestration.updates.journal_entries import spec_of
 from manager.state.view import View
-from shoal.model.apps.journal import Writer
-from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.records import VersionNote
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.spec_differences import differing_services
+from shoal.model.apps.spec_journal import Writer
+from shoal.model.apps.version_ledger import VersionFacts
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec_differences import differing_services
 
 
 def with_overrides(view: View, history: History) -> History:

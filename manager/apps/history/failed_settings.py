@@ -10,8 +10,8 @@ from manager.apps.history.service_source import ServiceSource
 from manager.apps.history.settings import SECRET, SettingKey, Settings
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.services.spec_entries import secret_ids
-from shoal.model.apps.ledger import Author
 from shoal.model.apps.settings import secret_name
+from shoal.model.apps.version_ledger import Author
 from shoal.model.apps.versions import app_of
 from shoal.model.spec.service import ServiceSpec
 

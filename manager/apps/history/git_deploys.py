@@ -3,11 +3,11 @@
 from manager.apps.history.versions import followed_version, running_rollout
 from manager.state.data_locks import awaited_work
 from manager.state.view import View, is_stopped
-from shoal.model.audit import Caller
+from shoal.model.access.audit import Caller
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
-from shoal.model.volume_backups import AppRestore
 
 
 def is_from_git(caller: Caller) -> bool:

@@ -13,8 +13,8 @@ from manager.apps.history.versions import running_rollout, stored_versions
 from manager.state.keyed_changes import insert, put
 from manager.state.view import View
 from manager.store.codec import encode_object
-from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.scale import are_same_specs
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import InvalidArgument, NotFound

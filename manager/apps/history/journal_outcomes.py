@@ -11,9 +11,9 @@ from manager.apps.history.releases import History, Specs
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.updates.journal_entries import last_outcome, working_spec
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, Writer
-from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
+from shoal.model.apps.spec_journal import Outcome, Writer
+from shoal.model.apps.version_ledger import VersionFacts
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.spec.service import ServiceSpec

@@ -12,9 +12,9 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.journal_entries import marked
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome
-from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED, Attempt
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.spec_journal import Outcome
+from shoal.model.apps.version_ledger import ANSWERED, FAILED, SUCCEEDED, Attempt
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change
 from shoal.model.defaults import is_job

@@ -12,7 +12,7 @@ from manager.orchestration.updates.rolled_back_images import (
     written_images,
 )
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, Writer
+from shoal.model.apps.spec_journal import Outcome, Writer
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary

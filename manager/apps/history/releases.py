@@ -10,9 +10,9 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.model.apps.journal import Outcome, SpecEntry, Writer
-from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
+from shoal.model.apps.spec_journal import Outcome, SpecEntry, Writer
+from shoal.model.apps.version_ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.versions import (
     EDIT,
     ENGINE_API,

@@ -2,7 +2,7 @@
 
 from manager.apps.history.releases import History, Release
 from manager.orchestration.tasks.slots import has_same_tasks
-from shoal.model.apps.ledger import SUCCEEDED
+from shoal.model.apps.version_ledger import SUCCEEDED
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.errors import NotFound
 

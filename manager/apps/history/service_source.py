@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from msgspec import Struct, field
 
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 
 

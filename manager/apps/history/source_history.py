@@ -16,7 +16,7 @@ from manager.apps.history.stored_compose_files import copy_for_old_managers, rea
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.compose_files import WrittenProject, app_owner
+from shoal.model.apps.files.compose_files import WrittenProject, app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Change, Delete

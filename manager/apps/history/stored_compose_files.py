@@ -8,7 +8,7 @@ from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.compose_files import ComposeFiles, WrittenProject, app_owner
+from shoal.model.apps.files.compose_files import ComposeFiles, WrittenProject, app_owner
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change
 

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 from manager.apps.history.versions import current_specs
 from manager.state.keyed_changes import edit
 from manager.state.view import View
+from shoal.model.access.audit import Caller, CallerKind, clipped
 from shoal.model.apps.records import Commit, VersionNote
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, UPDATES, AppVersion
-from shoal.model.audit import Caller, CallerKind, clipped
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of
 from shoal.model.objects import EPOCH

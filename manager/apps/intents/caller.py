@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.apps.history.git_deploys import consented_email, is_from_git
 from manager.apps.intents.kinds import Intent
 from manager.state.view import View
-from shoal.model.audit import Caller
+from shoal.model.access.audit import Caller
 
 _Intent = TypeVar("_Intent", bound=Intent)
 

@@ -14,12 +14,12 @@ from manager.apps.history.versions import current_specs
 from manager.apps.intents.kinds import Deploy
 from manager.apps.volumes.shared_seeds import reseeded_services
 from manager.state.view import View
-from shoal.model.api.apps import DeployRequest
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.apps.versions import short_name
-from shoal.model.data_work import BackupRule
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.local_volumes import volume_warnings
 

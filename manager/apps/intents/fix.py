@@ -7,7 +7,7 @@ from manager.apps.history.versions import current_specs, running_rollout, unwrit
 from manager.apps.intents.kinds import Fix
 from manager.apps.services.service_specs import named
 from manager.state.view import View
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import Conflict
 from shoal.model.formats.wording import first_names

@@ -10,12 +10,12 @@ from manager.apps.history.settings import SettingKey
 from manager.apps.services.shared_objects import Payloads
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.state.view import View
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.changes import Change
-from shoal.model.data_work import BackupRule
-from shoal.model.dockerenv import Default
+from shoal.model.services.dockerenv import Default
 from shoal.model.spec.service import ServiceSpec
 
 StoreChange = Callable[[View], Sequence[Change]]

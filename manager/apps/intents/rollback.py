@@ -17,7 +17,7 @@ from manager.ingress.port_conflicts import is_web_port, ports_text
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.lookup import visible_networks
 from manager.state.view import View
-from shoal.model.api.apps import DataRollbackRequest, RollbackRequest
+from shoal.model.api.apps.deploys import DataRollbackRequest, RollbackRequest
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.defaults import endpoint_of

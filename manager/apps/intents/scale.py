@@ -4,7 +4,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.kinds import Scale
 from manager.apps.intents.selection import named_services
 from manager.state.view import View
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.settings import SCALE_KEY, scale_settings
 from shoal.model.defaults import Mode, mode_of, replicas_of

@@ -20,7 +20,8 @@ from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret
 from manager.state.view import View
 from shoal.common.compose.dotenv import dotenv_templates, parse_dotenv
-from shoal.model.api.app_settings import SecretsChange, VariablesChange
+from shoal.model.access.audit import Caller
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.apps.names import service_key
 from shoal.model.apps.settings import (
     MAX_SETTINGS,
@@ -32,7 +33,6 @@ from shoal.model.apps.settings import (
     secret_name,
 )
 from shoal.model.apps.versions import short_name
-from shoal.model.audit import Caller
 from shoal.model.changes import Change, Update
 from shoal.model.compose.interpolation import Interpolator, referenced_names
 from shoal.model.errors import InvalidArgument, NotFound

@@ -13,9 +13,9 @@ from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http import body
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
+from shoal.model.services.endpoint_options import fixed_addresses
 from shoal.model.spec.network import IPAM, PREDEFINED_IDS, NetworkSpec
 from shoal.model.validate.macvlan_ipvlan import parent_of
 from shoal.model.validate.network import PREDEFINED

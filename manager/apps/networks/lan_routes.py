@@ -15,7 +15,7 @@ from manager.operations.lookup import visible_networks
 from manager.state.capabilities import has_capability
 from manager.state.view import View
 from shoal.model.capabilities import Capability
-from shoal.model.endpoint_options import DEFAULT_ROUTE, option_of, options_on
+from shoal.model.services.endpoint_options import DEFAULT_ROUTE, option_of, options_on
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.validate.macvlan_ipvlan import parent_of
 

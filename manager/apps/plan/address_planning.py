@@ -28,9 +28,9 @@ from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas, scale_settings
 from shoal.model.changes import Change
 from shoal.model.defaults import Mode, endpoint_of, is_job, mode_of, replicas_of
-from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import address_to_int, family_of
 from shoal.model.objects import Network
+from shoal.model.services.endpoint_options import fixed_addresses
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateOrder
 

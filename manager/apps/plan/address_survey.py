@@ -16,7 +16,8 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.shoal_routes import HOST_ADDRESSES
+from shoal.model.access.audit import SHOAL
+from shoal.model.api.routes.shoal_routes import HOST_ADDRESSES
 from shoal.model.apps.port_addresses import (
     MAX_ADDRESSES,
     AddressState,
@@ -25,7 +26,6 @@ from shoal.model.apps.port_addresses import (
     node_addresses,
 )
 from shoal.model.apps.versions import app_of
-from shoal.model.audit import SHOAL
 from shoal.model.changes import Change, Event, Group
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.services.spec_entries import environment_of
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.settings import configures_compose
 from shoal.model.formats.wording import first_names

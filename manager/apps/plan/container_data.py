@@ -13,7 +13,7 @@ from manager.state.lifecycle import container_data as rule
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
-from shoal.model.api.shoal_routes import HOST_USAGE
+from shoal.model.api.routes.shoal_routes import HOST_USAGE
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas

@@ -12,14 +12,20 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.render.target import Target
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
+from shoal.model.apps.data_work import (
+    DEPLOY_WAIT,
+    BackupRule,
+    DataWork,
+    Stage,
+    rollback_command,
+)
 from shoal.model.apps.versions import short_name
-from shoal.model.backup import SCHEDULED
+from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Update
-from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage, rollback_command
+from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import image_content, image_of
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.data_mounts import data_mounts
 
 

@@ -16,7 +16,7 @@ from manager.state.keyed_changes import put
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.view import View
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
-from shoal.model.dockerenv import AppDockerenv, Default, old_volume_reason
+from shoal.model.services.dockerenv import AppDockerenv, Default, old_volume_reason
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
 

@@ -20,7 +20,8 @@ from manager.orchestration.tasks.slots import OutdatedTasks, stopping
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
-from shoal.model.api.apps import PlannedChange
+from shoal.model.api.apps.deploys import PlannedChange
+from shoal.model.apps.spec_differences import differing_fields
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_job
@@ -29,7 +30,6 @@ from shoal.model.ids import IdSource, TaskID
 from shoal.model.objects import Node, Service, Task, TaskStatus
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
-from shoal.model.spec_differences import differing_fields
 from shoal.model.states import TaskState
 
 MAX_TASKS = 5000

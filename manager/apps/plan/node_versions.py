@@ -15,11 +15,11 @@ from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.capabilities import Capability, reported_capabilities
-from shoal.model.dockerenv import requested
-from shoal.model.endpoint_options import has_endpoint_options, has_lan_route
 from shoal.model.errors import ErrorCode, FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import REDIRECT_LABEL, TLS_PORT_LABEL
 from shoal.model.objects import Node
+from shoal.model.services.dockerenv import requested
+from shoal.model.services.endpoint_options import has_endpoint_options, has_lan_route
 from shoal.model.shoal_labels import OVERLAP, UPDATE_SCHEDULE, is_on
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec

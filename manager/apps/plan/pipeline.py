@@ -75,7 +75,7 @@ from manager.store.tables import Tables, tables_of
 from manager.volumes.replication.notices import app_notices
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict

@@ -57,8 +57,9 @@ from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
+from shoal.model.apps.data_work import DataWork
 from shoal.model.apps.first_starts import FirstStart
-from shoal.model.apps.member_groups import certain_members
+from shoal.model.apps.members.groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.scale import are_same_specs, is_same_spec
@@ -71,12 +72,11 @@ from shoal.model.apps.versions import (
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.autoscaling.settings import SCALE_KEY
 from shoal.model.changes import Change, Create, Delete, Update
-from shoal.model.data_work import DataWork
 from shoal.model.defaults import is_job, job_schedule, mode_of
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Config, Secret, Service
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.autoscaling import SCALE_FIELD

@@ -16,9 +16,9 @@ from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.state.view import View
 from manager.store.tables import Tables
+from shoal.model.api.apps.services import Preview
 from shoal.model.api.problems import Request
-from shoal.model.api.services import Preview
-from shoal.model.api.shoal_routes import SERVICE_SET_SPEC, SERVICE_VERIFY
+from shoal.model.api.routes.shoal_routes import SERVICE_SET_SPEC, SERVICE_VERIFY
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import image_registry

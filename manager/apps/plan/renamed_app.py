@@ -10,13 +10,13 @@ from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import short_name
-from shoal.model.backup import SCHEDULED
+from shoal.model.backups.volume_backups import VolumeSchedule
+from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import mounts_in
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.data_mounts import data_mounts
 
 _APPS_SHOWN, _VOLUMES_SHOWN = 3, 10

@@ -15,10 +15,10 @@ from manager.apps.plan.dry_run import Forecast
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all, run_by_key
-from shoal.model.api.apps import PlannedChange
-from shoal.model.api.host_paths import MAX_PATHS
-from shoal.model.api.shoal_routes import START_CHECK
-from shoal.model.api.start_check import MAX_PORTS, NodeNeeds, NodePort
+from shoal.model.api.apps.deploys import PlannedChange
+from shoal.model.api.node_checks.host_paths import MAX_PATHS
+from shoal.model.api.node_checks.start_check import MAX_PORTS, NodeNeeds, NodePort
+from shoal.model.api.routes.shoal_routes import START_CHECK
 from shoal.model.apps.versions import short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of

@@ -31,8 +31,9 @@ from manager.apps.render.target import Target
 from manager.apps.services.service_specs import resolved
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
-from shoal.model.apps.ledger import ANSWERED, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.spec_differences import differing_services
+from shoal.model.apps.version_ledger import ANSWERED, VersionFacts
 from shoal.model.apps.versions import (
     EDIT,
     SCHEDULED_UPDATE,
@@ -47,7 +48,6 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec_differences import differing_services
 
 
 class VersionPlan:

@@ -26,8 +26,8 @@ from manager.state.source_grants import renewal_advice
 from manager.state.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.response_parser import parse_error
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.shoal_routes import IMAGE_ALLOW
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.routes.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import (

@@ -6,7 +6,7 @@ from manager.state.node_fit import filters
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.view import View
 from shoal.model.apps.versions import short_name
-from shoal.model.node_platforms import platform_name, platform_of, supports
+from shoal.model.nodes.platforms import platform_name, platform_of, supports
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Platform
 

@@ -31,7 +31,7 @@ from manager.apps.services.spec_entries import (
 )
 from manager.state.view import View
 from shoal.common.masked_text import masking_errors
-from shoal.model.apps.compose_files import NOT_KEPT
+from shoal.model.apps.files.compose_files import NOT_KEPT
 from shoal.model.apps.names import service_key
 from shoal.model.apps.settings import secret_name, withheld_value
 from shoal.model.apps.versions import short_name

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from manager.state.keyed_changes import insert
 from manager.state.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
-from shoal.model.app_definitions import AppArrival, ArrivingServers
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.app_definitions import AppArrival, ArrivingServers
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Service
 from shoal.model.volumes.locations import AnonymousVolumes

@@ -21,7 +21,7 @@ from manager.state.capabilities import managers_have
 from manager.state.member_groups import groups_of_app
 from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, adopted_volumes
-from shoal.model.apps.member_groups import certain_members
+from shoal.model.apps.members.groups import certain_members
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import is_job, mounts_in, update_rule
 from shoal.model.formats.addresses import network_of

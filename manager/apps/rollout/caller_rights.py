@@ -2,8 +2,8 @@
 
 from manager.state.view import View, with_review_apps
 from shoal.model.access.api import Role
+from shoal.model.access.audit import Caller
 from shoal.model.access.records import SETTINGS_NAME, AppUser, OidcProvider, User, apps_of
-from shoal.model.audit import Caller
 from shoal.model.errors import Unauthenticated
 from shoal.model.rollouts import AppRollout
 

@@ -14,10 +14,10 @@ from manager.apps.rollout.service_stops import starting
 from manager.state.data_locks import awaited_work
 from manager.state.view import View, is_stopped
 from shoal.common.clock import Clock
+from shoal.model.apps.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
 from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group, Update
-from shoal.model.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.rollouts import AppRollout
 

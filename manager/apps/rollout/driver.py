@@ -24,8 +24,8 @@ from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import SHOAL
 from shoal.model.apps.versions import VersionState
-from shoal.model.audit import SHOAL
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL

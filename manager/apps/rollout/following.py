@@ -48,7 +48,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.canary.records import Canary, CanaryMode

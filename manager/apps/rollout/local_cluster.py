@@ -4,8 +4,8 @@ from manager.ingress.status import ingress_status
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.apps import ServiceStatus
-from shoal.model.api.probes import Probe
+from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.probes import Probe
 from shoal.model.errors import PermissionDenied
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus

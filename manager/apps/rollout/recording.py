@@ -19,10 +19,10 @@ from manager.operations.operations import Operations
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped
+from shoal.model.access.audit import Caller
+from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import VersionState, short_name
-from shoal.model.audit import Caller
 from shoal.model.changes import Change, Update
-from shoal.model.data_work import DataWork, Stage
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 

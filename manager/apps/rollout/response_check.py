@@ -24,8 +24,8 @@ from shoal.common.deploy_checks.verification import (
     unanswered_summary,
     unchecked_summary,
 )
-from shoal.model.api.apps import Progress, ServiceFailure, ServiceStatus
-from shoal.model.api.probes import Probe
+from shoal.model.api.apps.deploys import Progress, ServiceFailure, ServiceStatus
+from shoal.model.api.apps.probes import Probe
 from shoal.model.apps.versions import SHOAL_DOMAIN
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.domain_label import DOMAIN_LABEL

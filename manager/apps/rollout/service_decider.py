@@ -53,10 +53,10 @@ from manager.state.serving import count_tasks, gets_requests
 from manager.state.sidecars import is_healthy
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
-from shoal.model.api.apps import ServiceFailure
-from shoal.model.apps.journal import Writer
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import WAKE_SECONDS, is_job, update_rule

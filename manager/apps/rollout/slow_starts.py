@@ -19,16 +19,16 @@ from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
-from shoal.model.api.apps import DeployEvent, ServiceFailure
+from shoal.model.api.apps.deploys import DeployEvent, ServiceFailure
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import update_rule
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import ServiceID
-from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.services.lifecycle_hooks import POST_START
 
 PATIENCE = timedelta(minutes=10)
 _NAMED = 5

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from manager.apps.plan.steps import ServiceStep
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, RolloutTimers, StepState

@@ -21,7 +21,7 @@ from manager.state.serving import gets_requests
 from manager.state.view import View
 from manager.volumes.replication.status import why_no_failover
 from shoal.model.api.volume_backups import app_command
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import Mode, mode_of

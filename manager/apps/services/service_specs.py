@@ -24,10 +24,10 @@ from shoal.model.defaults import (
     restart_rule,
     update_rule,
 )
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Service
 from shoal.model.run_options import run_options
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec, UpdateConfig

@@ -41,12 +41,12 @@ from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import NetworkID, TaskID
-from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import Phase, VolumeRecord
 from shoal.model.replication.reports import CopyState
 from shoal.model.rollouts import Trouble, Watch
 from shoal.model.run_options import run_options
+from shoal.model.services.lifecycle_hooks import POST_START
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import CLOSED_PORTS, NO_ROOM, Why, parse_cause

@@ -16,6 +16,7 @@ from manager.operations.networks import canonical_network, check_subnets, in_use
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
+from shoal.model.apps.spec_differences import differing_fields
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument
@@ -24,7 +25,6 @@ from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.network import NetworkSpec, with_ipv6_option
 from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.spec_differences import differing_fields
 from shoal.model.validate.network import check_network
 
 

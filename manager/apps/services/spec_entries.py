@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
+from shoal.model.services.template import as_literal
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.template import as_literal
 
 
 def container_of(spec: ServiceSpec) -> ContainerSpec:

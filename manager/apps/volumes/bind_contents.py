@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.volumes.bind_mounts import Images
 from manager.apps.volumes.seed_states import VolumeState
-from shoal.model.apps.bind_records import BindVolume
-from shoal.model.apps.project_binds import (
+from shoal.model.apps.files.bind_records import BindVolume
+from shoal.model.apps.files.project_binds import (
     Content,
     LocalBind,
     PathKind,

@@ -13,8 +13,8 @@ from manager.state.source_grants import held_grants, made_digests
 from manager.state.view import managers_in
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.shoal_routes import IMAGE_ALLOW
-from shoal.model.apps.project_binds import (
+from shoal.model.api.routes.shoal_routes import IMAGE_ALLOW
+from shoal.model.apps.files.project_binds import (
     content_digest,
     is_data_image,
     is_uploaded,

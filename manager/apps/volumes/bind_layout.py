@@ -11,7 +11,7 @@ from hashlib import sha256
 
 from manager.apps.compose.app_spec import AppSpec, ProjectBind
 from manager.apps.compose.project_binds import path_below
-from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.files.bind_records import BindVolume
 from shoal.model.errors import InvalidArgument
 
 MAX_PATHS = 500

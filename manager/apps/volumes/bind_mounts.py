@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, ProjectBind
 from manager.apps.compose.project_binds import path_below
 from manager.apps.volumes.bind_layout import Layout
-from shoal.model.apps.project_binds import (
+from shoal.model.apps.files.project_binds import (
     CONTENT_ROOT,
     EDITS_LABEL,
     PATH_LABEL,

@@ -8,8 +8,8 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View, primary_of
-from shoal.model.apps.bind_records import AppBinds, BindVolume
-from shoal.model.apps.project_binds import bind_path, file_images
+from shoal.model.apps.files.bind_records import AppBinds, BindVolume
+from shoal.model.apps.files.project_binds import bind_path, file_images
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Change
 from shoal.model.objects import Node

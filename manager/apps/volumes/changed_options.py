@@ -16,7 +16,7 @@ from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.defaults import mounts_in
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.shoal_labels import OPTIONS_CHANGED
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts

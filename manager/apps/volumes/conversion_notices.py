@@ -9,7 +9,7 @@ from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.apps.volumes.writable_bind_advice import is_data_file
 from manager.state.view import View
-from shoal.model.apps.project_binds import Content, PathKind, is_data_image
+from shoal.model.apps.files.project_binds import Content, PathKind, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, mounts_in

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.files.bind_records import BindVolume
 from shoal.model.apps.risks import RiskyChange
 
 

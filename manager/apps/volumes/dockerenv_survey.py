@@ -9,13 +9,13 @@ from manager.state.capabilities import has_capability
 from manager.state.lifecycle.dockerenv import nodes_without_dockerenv
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
-from shoal.model import dockerenv
-from shoal.model.api.shoal_routes import VOLUME_DOCKERENV
+from shoal.model.api.routes.shoal_routes import VOLUME_DOCKERENV
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import mounts_in
-from shoal.model.dockerenv import Default, Users, VolumeUsers
 from shoal.model.ids import NodeID
+from shoal.model.services import dockerenv
+from shoal.model.services.dockerenv import Default, Users, VolumeUsers
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts, data_paths
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts

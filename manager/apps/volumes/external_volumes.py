@@ -8,8 +8,8 @@ from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global
+from shoal.model.nodes.plugins import VOLUME, reported
 from shoal.model.objects import Node
-from shoal.model.plugins import VOLUME, reported
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import local_volumes, volume_mounts
 from shoal.model.volumes.locations import NodeVolumes

@@ -13,9 +13,9 @@ from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.state.capabilities import has_capability, managers_have
 from manager.state.view import View
-from shoal.model.apps.project_binds import BindRoot, content_digest
+from shoal.model.apps.files.project_binds import BindRoot, content_digest
+from shoal.model.apps.files.sent_files import FileNames
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.sent_files import FileNames
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.formats.wording import first_names

@@ -15,7 +15,7 @@ from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.apps.project_binds import bind_path, folder_path, is_uploaded
+from shoal.model.apps.files.project_binds import bind_path, folder_path, is_uploaded
 from shoal.model.defaults import mounts_in
 from shoal.model.spec.service import ServiceSpec
 

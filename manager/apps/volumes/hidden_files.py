@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import View
-from shoal.model.api.shoal_routes import HIDDEN_FILES
+from shoal.model.api.routes.shoal_routes import HIDDEN_FILES
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import Mount
 from shoal.model.defaults import image_of

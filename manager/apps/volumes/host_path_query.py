@@ -10,8 +10,8 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.state.source_grants import granted_paths
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState, PathSurvey
-from shoal.model.api.shoal_routes import HOST_PATHS
+from shoal.model.api.node_checks.host_paths import MAX_PATHS, PathKind, PathState, PathSurvey
+from shoal.model.api.routes.shoal_routes import HOST_PATHS
 from shoal.model.errors import ClusterError, ErrorCode, PermissionDenied
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

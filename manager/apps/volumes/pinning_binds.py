@@ -12,8 +12,8 @@ from manager.apps.volumes.bind_volumes import bind_volumes, nodes_with
 from manager.apps.volumes.seed_states import VolumeState
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.view import View, primary_of
-from shoal.model.apps.bind_records import BindVolume
-from shoal.model.apps.project_binds import bind_path, is_data_image
+from shoal.model.apps.files.bind_records import BindVolume
+from shoal.model.apps.files.project_binds import bind_path, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas

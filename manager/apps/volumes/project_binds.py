@@ -1,6 +1,6 @@
 """Resolves the bind mounts of the project directory for a plan or a deploy.
 
-See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in
+See `shoal.model.apps.files.project_binds`, and "Binds of the project's folder" in
 docs/design/apps.md#binds-of-the-projects-folder.
 """
 
@@ -34,9 +34,9 @@ from manager.operations.operations import Operations
 from manager.state.source_grants import ungranted
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.files.project_binds import BindRoot
 from shoal.model.apps.names import service_key
-from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import mounts_in

@@ -10,8 +10,8 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.volumes.bind_volumes import nodes_with
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
-from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
-from shoal.model.apps.project_binds import SeedState
+from shoal.model.api.routes.shoal_routes import VOLUME_SEED_STATE
+from shoal.model.apps.files.project_binds import SeedState
 from shoal.model.objects import Node
 
 _SECONDS = 20.0

@@ -12,7 +12,7 @@ from manager.apps.compose.app_spec import AppService
 from manager.apps.services.service_specs import with_network_names
 from manager.apps.volumes.bind_mounts import seeds_of, with_seeds
 from manager.state.view import View
-from shoal.model.apps.project_binds import is_data_image
+from shoal.model.apps.files.project_binds import is_data_image
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec

@@ -23,8 +23,8 @@ from shoal.model.apps.versions import app_of
 from shoal.model.capabilities import Capability
 from shoal.model.container import DriverConfig, Mount
 from shoal.model.errors import ClusterError
+from shoal.model.nodes.plugins import is_volume_plugin, short_name
 from shoal.model.objects import Node
-from shoal.model.plugins import is_volume_plugin, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts

@@ -16,7 +16,7 @@ from manager.orchestration.scheduler import anonymous_volumes
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
-from shoal.model.api.apps import AppRemoval
+from shoal.model.api.apps.deploys import AppRemoval
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.apps.versions import AppVersion, app_of, short_name

@@ -10,17 +10,17 @@ from manager.orchestration.scheduler.volume_claims import report_of, shared_plug
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.state.view import View
 from manager.state.writer_handover import has_started
-from shoal.model.api.apps import PlannedVolume, Progress
-from shoal.model.apps.project_binds import bind_path
+from shoal.model.api.apps.deploys import PlannedVolume, Progress
+from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand, is_per_task
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.task_context import context_of
-from shoal.model.template import expand, is_per_task
 from shoal.model.volumes.local_volumes import (
     is_on_local_disk,
     local_volumes,

@@ -12,7 +12,7 @@ from manager.apps.history.versions import followed_version, overruled, stored_ve
 from manager.automation.git.branches import UNFINISHED, queued, successor
 from manager.automation.git.waiting_risks import without_id
 from manager.state.view import View, is_stopped
-from shoal.model.api.git_sources import LIVE, BranchState
+from shoal.model.api.apps.git_sources import LIVE, BranchState
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import ENGINE_API

@@ -11,7 +11,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.version_notes import note_of
 from manager.state.keyed_changes import delete
 from manager.state.view import View
-from shoal.model.api.git_sources import RUNNING, BranchState
+from shoal.model.api.apps.git_sources import RUNNING, BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import UPDATES, AppVersion
 from shoal.model.changes import Change, Delete

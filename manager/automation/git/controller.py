@@ -27,7 +27,7 @@ from manager.state.pauses import why_paused
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
 from shoal.model.git.jobs import (

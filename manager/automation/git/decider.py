@@ -29,7 +29,7 @@ from manager.state.keyed_changes import insert
 from manager.state.pauses import why_paused
 from manager.state.view import View
 from shoal.model.access.records import AppUser
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.changes import Change, Decision, Delete, Group, Update
 from shoal.model.errors import ClusterError, ResourceExhausted

@@ -18,8 +18,8 @@ from manager.state.view import View
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.image_names import images_of
 from shoal.model.access.records import AppImages
-from shoal.model.api.git_grants import GrantsChange, GrantsStatus, GrantStatus
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.git_grants import GrantsChange, GrantsStatus, GrantStatus
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.defaults import image_registry

@@ -47,8 +47,15 @@ from manager.state.pauses import GIT_SOURCES, why_paused
 from manager.state.view import reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
-from shoal.model.api.git_sources import LIVE, RUNNING, BranchState, SourceRequest, SyncRequest
+from shoal.model.api.apps.git_sources import (
+    LIVE,
+    RUNNING,
+    BranchState,
+    SourceRequest,
+    SyncRequest,
+)
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.backups.take_over import UNTIL_TAKE_OVER
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import counted, utc_text
@@ -64,7 +71,6 @@ from shoal.model.git.jobs import (
 )
 from shoal.model.git.reviews import LIFETIME, ReviewApp, parse_review_domain
 from shoal.model.git.sources import GitBranch, GitSource
-from shoal.model.take_over import UNTIL_TAKE_OVER
 
 _MAX_LOGIN = 4 << 10
 _MAX_CA = 64 << 10

@@ -9,7 +9,7 @@ from itertools import islice, product
 from msgspec.structs import replace
 
 from manager.orchestration.services.refresh_schedules import why_no_refresh
-from shoal.model.api.git_sources import SourceRequest
+from shoal.model.api.apps.git_sources import SourceRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.git.sources import GitSource
 from shoal.model.ingress.api import IngressSpec

@@ -15,7 +15,7 @@ from manager.automation.git.waiting_risks import waiting_risks
 from manager.automation.review_apps.claims import settings_of
 from manager.state.pauses import why_paused
 from manager.state.view import View
-from shoal.model.api.git_sources import LIVE, BranchState, BranchStatus, SourceStatus
+from shoal.model.api.apps.git_sources import LIVE, BranchState, BranchStatus, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.wording import counted

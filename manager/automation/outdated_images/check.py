@@ -16,9 +16,9 @@ from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from manager.store.tables import tables_of
+from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks, CheckResult
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of
-from shoal.model.image_checks import AppFurtherTags, AppImageChecks, CheckResult
 
 Checks = Mapping[str, Mapping[str, CheckResult]]
 """By app, and then by service."""

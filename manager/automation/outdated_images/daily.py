@@ -16,9 +16,9 @@ from manager.automation.outdated_images.report import image_statuses, main_apps
 from manager.operations.operations import Operations
 from manager.store.commit import Commit
 from shoal.common.clock import Clock
-from shoal.model.api.outdated import ImageStatus, counts_text
+from shoal.model.api.apps.outdated import ImageStatus, counts_text
+from shoal.model.apps.image_checks import DAILY, DailyImageCheck
 from shoal.model.changes import Change, Update
-from shoal.model.image_checks import DAILY, DailyImageCheck
 
 INTERVAL = timedelta(days=1)
 _LONGEST_SLEEP = 3600.0  # the clock may be set meanwhile

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from manager.agents.tag_lookups import TagQueries
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
-from shoal.model.api.tag_lookups import NewerTags
+from shoal.model.api.node_checks.tag_lookups import NewerTags
+from shoal.model.apps.image_checks import CheckResult, FurtherTags
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.version_tags import is_version
-from shoal.model.image_checks import CheckResult, FurtherTags
 
 T = TypeVar("T")
 

@@ -7,10 +7,15 @@ from msgspec.structs import replace
 from manager.apps.history.rejected_images import skipped_images
 from manager.apps.history.versions import current_specs
 from manager.state.view import View, is_review_app
-from shoal.model.api.outdated import ImageState, ImageStatus
+from shoal.model.api.apps.outdated import ImageState, ImageStatus
+from shoal.model.apps.image_checks import (
+    AppFurtherTags,
+    AppImageChecks,
+    FurtherTags,
+    ImageCheck,
+)
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
-from shoal.model.image_checks import AppFurtherTags, AppImageChecks, FurtherTags, ImageCheck
 
 _NOT_CHECKED = "not checked yet"
 _REJECTED = "the new digest failed or was rolled back before"

@@ -30,8 +30,9 @@ from manager.volumes.replication.requests import pending_request, plan_removal
 from shoal.common.clock import Clock
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.records import AppImages, AppUser, DeployerImages
-from shoal.model.api.git_routes import REVIEW_FILES_REMOVE
-from shoal.model.api.review_apps import ReviewFiles
+from shoal.model.api.apps.review_apps import ReviewFiles
+from shoal.model.api.routes.git_routes import REVIEW_FILES_REMOVE
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import ClusterError, NotFound, Unavailable
@@ -41,7 +42,6 @@ from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.objects import KeyedObject, Node
 from shoal.model.replication.records import ReplicatedVolume
-from shoal.model.service_images import image_names
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
 

@@ -11,7 +11,7 @@ from manager.automation.review_apps.values import ReviewValues
 from manager.operations.operations import Operations
 from manager.state.view import View, is_review_app
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
-from shoal.model.api.review_apps import ReviewClaim, ReviewRequest
+from shoal.model.api.apps.review_apps import ReviewClaim, ReviewRequest
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Group
 from shoal.model.git.reviews import ReviewApp, parse_review_domain

@@ -6,9 +6,9 @@ from manager.access.ownership import Labelled, has_traces, owner_of
 from manager.ingress.domain_ownership import dashboard_domain, host_owners, routed_services
 from manager.state.view import View, is_review_app, with_review_apps
 from manager.store.tables import Tables
-from shoal.model.api.git_routes import BUILD_PATHS
-from shoal.model.api.route import Route
-from shoal.model.api.shoal_routes import APP_BINDS, APP_PLAN
+from shoal.model.api.routes.git_routes import BUILD_PATHS
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.shoal_routes import APP_BINDS, APP_PLAN
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import endpoint_of

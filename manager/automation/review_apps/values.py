@@ -20,7 +20,7 @@ from manager.apps.history.settings import (
 from manager.apps.services.shared_objects import payload_changes
 from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret, secret_bytes
-from shoal.model.api.app_settings import Setting, SettingsList
+from shoal.model.api.apps.settings import Setting, SettingsList
 from shoal.model.apps.settings import secret_name
 from shoal.model.changes import Change, Group, Update
 from shoal.model.git.reviews import ReviewApp, review_scope

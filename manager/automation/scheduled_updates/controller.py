@@ -17,7 +17,7 @@ from manager.orchestration.controller_runner import Context
 from manager.orchestration.tasks.readiness import readiness_of, waiting_of
 from manager.state.sidecars import linked_specs
 from shoal.common.clock import Clock
-from shoal.model.api.apps import UpdateRequest
+from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.apps.updates import ScheduledUpdates, UpdateAttempt
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Group, Update

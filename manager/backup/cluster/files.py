@@ -15,7 +15,7 @@ from shoal.common.backup.file_names import file_name, prefix_of, times_of
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import BackupSchedule, Credentials
+from shoal.model.cluster_backups import BackupSchedule, Credentials
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ClusterID
 

@@ -15,7 +15,7 @@ from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import BackupSchedule, Verification
+from shoal.model.cluster_backups import BackupSchedule, Verification
 from shoal.model.ids import ClusterID
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from shoal.common.backup.file_names import parse_name
-from shoal.model.backup import SCHEDULED
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.requested_backups import KEPT_FOR, RequestedBackups
 
 _MOST = 10_000

@@ -17,11 +17,11 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.background_loops import outcome_of
 from shoal.common.clock import Clock
-from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.changes import Change, Group, Update
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import ClusterError
-from shoal.model.image_backups import ImageBackup
-from shoal.model.image_verification import ImageVerification
 
 if TYPE_CHECKING:
     from manager.backup.images.saving import ImageBackups

@@ -21,7 +21,7 @@ from manager.store.commit import MAX_BYTES, MAX_OPS
 from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages
 from manager.store.memory import Entry, Memory
 from shoal import __version__
-from shoal.model.backup import Contents
+from shoal.model.cluster_backups import Contents
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 from shoal.model.mesh import MeshMember, MeshSettings, MeshTopology
 from shoal.model.objects import Cluster, Node

@@ -8,9 +8,9 @@ from manager.backup.due import CLUSTER, due_at, next_time
 from manager.backup.images.status import image_status, verification_of
 from manager.backup.take_over import PAUSED, paused_place
 from manager.state.view import View
-from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
-from shoal.model.image_backups import ImageBackup
-from shoal.model.take_over import TakenOver
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.take_over import TakenOver
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
 
 GRACE = timedelta(minutes=5)
 """Grace period before a due backup is reported as overdue."""

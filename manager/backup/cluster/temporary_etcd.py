@@ -15,8 +15,8 @@ from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_metrics import SOCKET_NAME
 from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.programs.etcd_metrics import SOCKET_NAME
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.formats.units import parse_size
 

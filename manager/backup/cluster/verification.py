@@ -20,7 +20,7 @@ from manager.store.encryption import Sealer
 from shoal import __version__
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import newest_format
-from shoal.model.backup import Verification
+from shoal.model.cluster_backups import Verification
 from shoal.model.errors import Internal, InvalidArgument
 from shoal.model.formats.units import parse_size
 from shoal.model.releases import check_format

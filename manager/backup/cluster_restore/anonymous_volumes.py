@@ -18,8 +18,8 @@ from manager.orchestration.scheduler.outdated_copies import recording, records_o
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.state.keyed_changes import insert
 from manager.state.view import View, adopted_volumes
-from shoal.model.backup import HostState
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.cluster_backups import HostState
 from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState

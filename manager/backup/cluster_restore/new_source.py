@@ -12,12 +12,12 @@ from manager.state.keyed_changes import delete
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
-from shoal.model.backup_passphrases import OldPassphrases
+from shoal.model.backups.image_backups import ImageRestoreFailure
+from shoal.model.backups.passphrases import OldPassphrases
+from shoal.model.backups.recreation import Origin
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.image_backups import ImageRestoreFailure
-from shoal.model.recreation import Origin
-from shoal.model.volume_backups import VolumeBackupRecord
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Credentials
 
 
 def reading_from(view: View, origin: Origin, sealer: Sealer, now: datetime) -> Iterator[Change]:

@@ -11,7 +11,7 @@ from manager.backup.cluster_restore.survey import Survey
 from manager.state.view import View
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import Identity
-from shoal.model.backup import HostState
+from shoal.model.cluster_backups import HostState
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.state.view import View, managers_in
-from shoal.model.backup import HostState
 from shoal.model.changes import Change, Create, Update
+from shoal.model.cluster_backups import HostState
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Cluster, ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec

@@ -9,13 +9,13 @@ from manager.backup.images.status import needed_images, owners_of, stored_digest
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state import pauses
 from manager.state.view import View, has_mesh, is_returning
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import app_of
-from shoal.model.backup import ConstraintWaivers
+from shoal.model.backups.volume_backups import VolumeBackupRecord
+from shoal.model.cluster_backups import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume
-from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
-from shoal.model.volume_backups import VolumeBackupRecord
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 

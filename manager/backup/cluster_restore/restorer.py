@@ -57,12 +57,12 @@ from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.backup import Contents, HostState, RestoreReport
+from shoal.model.backups.recreation import Origin
 from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.cluster_backups import Contents, HostState, RestoreReport
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
-from shoal.model.recreation import Origin
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeRole

@@ -19,32 +19,32 @@ from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import claim_of, shared_plugins
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, adopted_volumes, is_stopped
-from shoal.model.alerts import Alert, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.apps.versions import app_of
-from shoal.model.backup import BackupSchedule, ConstraintWaivers
+from shoal.model.backups.image_backups import ImageRestoreFailure
+from shoal.model.backups.recreation import RECREATED, NodeCopy, Recreation, RecreationProgress
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
+from shoal.model.backups.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.cluster_backups import BackupSchedule, ConstraintWaivers
 from shoal.model.defaults import is_global, is_job, job_schedule
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ids import NodeID
-from shoal.model.image_backups import ImageRestoreFailure
 from shoal.model.ingress.dns_records import DnsAddresses
 from shoal.model.ingress.floating_ip import without_floating_labels
 from shoal.model.mesh import MeshMember, MeshSettings
+from shoal.model.nodes.public_addresses import NodeAddresses
+from shoal.model.nodes.reboots import RollingReboot
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
-from shoal.model.public_addresses import NodeAddresses
-from shoal.model.reboots import RollingReboot
-from shoal.model.recreation import RECREATED, NodeCopy, Recreation, RecreationProgress
+from shoal.model.problems.alerts import Alert, AlertTimers
 from shoal.model.replication.history import ChosenCopy
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.states import TaskState
-from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot, volumes_of_task
 from shoal.model.volumes.locations import (
     AnonymousVolumes,

@@ -16,11 +16,11 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.pki.identity import Identity
-from shoal.model.api import shoal_routes
-from shoal.model.backup import HostState
+from shoal.model.api.routes import shoal_routes
+from shoal.model.backups.recreation import Origin
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import NotFound
 from shoal.model.objects import Node
-from shoal.model.recreation import Origin
 
 _FOLLOW_SECONDS = 15.0
 _RETURN_SECONDS = 60.0

@@ -14,8 +14,8 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context, peer_of_transport
-from shoal.model.api.shoal_routes import HOST_STATE
-from shoal.model.backup import HostState
+from shoal.model.api.routes.shoal_routes import HOST_STATE
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 

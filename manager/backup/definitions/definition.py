@@ -27,17 +27,17 @@ from manager.state.lifecycle.one_shots import is_on_probation
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
-from shoal.model.apps.bind_records import BindVolume
-from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.domains import AddedDomain
+from shoal.model.apps.files.bind_records import BindVolume
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
-from shoal.model.dockerenv import Default
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Config, Secret
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.services.dockerenv import Default
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.service import ServiceSpec

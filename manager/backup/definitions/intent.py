@@ -30,21 +30,21 @@ from manager.state.node_fit import filters
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model import constraints
-from shoal.model.app_definitions import (
+from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.files.project_binds import is_data_image
+from shoal.model.apps.settings import secret_name
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.app_definitions import (
     AppArrival,
     ArrivingServers,
     RestoredPaths,
     ServiceArrival,
 )
-from shoal.model.apps.domains import AppDomains
-from shoal.model.apps.project_binds import is_data_image
-from shoal.model.apps.settings import secret_name
-from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change
 from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
+from shoal.model.services import constraints
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
 

@@ -27,7 +27,7 @@ from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
-from shoal.model.api.apps import Plan
+from shoal.model.api.apps.deploys import Plan
 from shoal.model.api.definition_restore import (
     DefinitionDeploy,
     DefinitionRestorePlan,
@@ -36,13 +36,13 @@ from shoal.model.api.definition_restore import (
 from shoal.model.api.volume_backups import RestoreRequest, RestoreState, RestoreStatus
 from shoal.model.apps.domains import served_domains
 from shoal.model.apps.versions import short_name
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import counted, first_names, utc_text
 from shoal.model.ids import SecretID
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import AppRestore
 
 _NAMED = 10
 

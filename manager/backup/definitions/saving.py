@@ -39,7 +39,7 @@ from manager.backup.volumes.storages import read_saved
 from manager.state.keyed_changes import put
 from manager.store.encryption import Sealer
 from shoal.common.backup.restic import Snapshot
-from shoal.model.app_definitions import DefinitionBackup
+from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 

@@ -12,9 +12,9 @@ from manager.backup.volumes.status import Schedule, records_of_app, schedule_of
 from manager.state.keyed_changes import put
 from manager.state.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
-from shoal.model.app_definitions import DefinitionBackup
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
-from shoal.model.volume_backups import AppRestore
 
 
 def covered_apps(view: View) -> list[str]:

@@ -23,13 +23,13 @@ from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.model.api.volume_backups import RestoreState, app_command
-from shoal.model.app_definitions import RestoredPaths
+from shoal.model.backups.app_definitions import RestoredPaths
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Create
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
-from shoal.model.volume_backups import AppRestore, RestoredVolume
 from shoal.model.volumes.copies_label import labelled_volumes
 from shoal.model.volumes.locations import AnonymousVolumes
 

@@ -19,9 +19,9 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import monotonic
-from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.backups.image_backups import ImageRestoreFailure
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import ClusterError
-from shoal.model.image_backups import ImageRestoreFailure
 
 _log = structlog.get_logger(__name__)
 

@@ -24,10 +24,10 @@ from manager.backup.images.verification import ImageVerifier
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.state.keyed_changes import put
 from shoal.common.backup.restic import Snapshot, is_installed
-from shoal.model.backup import SCHEDULED
+from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.changes import Group
+from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.errors import ClusterError, Conflict
-from shoal.model.image_backups import ImageBackup
 
 _log = structlog.get_logger(__name__)
 

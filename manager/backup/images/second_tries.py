@@ -6,9 +6,9 @@ from datetime import datetime
 from manager.orchestration.tasks.slots import by_slot, is_finished, last_task
 from manager.state.view import View
 from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.service_images import image_names
 from shoal.model.changes import Delete, Group
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
 
 

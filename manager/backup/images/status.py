@@ -10,15 +10,15 @@ from msgspec.structs import replace
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import paused_place
 from manager.state.view import View, is_review_app
+from shoal.model.apps.files.project_binds import is_data_image, is_uploaded
 from shoal.model.apps.names import built_image_name
-from shoal.model.apps.project_binds import is_data_image, is_uploaded
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import AppVersion, VersionState, app_of, short_name
-from shoal.model.backup import SCHEDULED, BackupSchedule, ImageBackupStatus
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, ImageBackupStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.image_backups import ImageBackup
-from shoal.model.image_verification import ImageVerification
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 

@@ -15,9 +15,9 @@ from manager.backup.volumes.job_tools import MAX_MESSAGE
 from manager.backup.volumes.status import unverified_for
 from manager.state.keyed_changes import put
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED
+from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.errors import ClusterError
-from shoal.model.image_verification import ImageVerification
 
 _log = structlog.get_logger(__name__)
 

@@ -31,11 +31,11 @@ from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import app_command
+from shoal.model.backups.recreation import LaterApps, LaterDefinition
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
-from shoal.model.recreation import LaterApps, LaterDefinition
 from shoal.model.rollouts import AppRollout
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _ROLLOUT_SECONDS = 600.0
 

@@ -17,10 +17,10 @@ from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, is_stopped
+from shoal.model.backups.recreation import NodeCopy, Recreation, RecreationProgress
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service
-from shoal.model.recreation import NodeCopy, Recreation, RecreationProgress
-from shoal.model.volume_backups import AppRestore, RestoredVolume
 from shoal.model.volumes.local_volumes import local_volumes
 from shoal.model.volumes.locations import VolumeClaim
 

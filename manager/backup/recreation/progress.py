@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from manager.state.keyed_changes import put
 from manager.state.view import View
+from shoal.model.backups.recreation import RECREATED, RecreationProgress
 from shoal.model.changes import Change
-from shoal.model.recreation import RECREATED, RecreationProgress
 
 
 def progress_in(view: View) -> RecreationProgress:

@@ -16,24 +16,24 @@ from manager.orchestration.tasks.readiness import CRASHES, NO_NODE, readiness_of
 from manager.state.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
-from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.constraints import matches, parse_all
+from shoal.model.backups.image_backups import ImageRestoreFailure
+from shoal.model.backups.recreation import RecreatedService, Recreation, RecreationStatus
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
+from shoal.model.backups.volume_backups import AppRestore, VolumeSchedule
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.defaults import job_schedule
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import ServiceID
-from shoal.model.image_backups import ImageRestoreFailure
+from shoal.model.nodes.plugins import ClusterPlugin
 from shoal.model.objects import Service, Task
-from shoal.model.plugins import ClusterPlugin
-from shoal.model.recreation import RecreatedService, Recreation, RecreationStatus
 from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
-from shoal.model.service_images import image_names
+from shoal.model.services.constraints import matches, parse_all
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
-from shoal.model.take_over import TAKE_OVER_COMMAND
-from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import VolumeClaim
 
 _NAMED = 10

@@ -26,12 +26,12 @@ from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.recreation import RECREATED, Recreation
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
-from shoal.model.recreation import RECREATED, Recreation
-from shoal.model.volume_backups import VolumeBackupRecord
 
 
 def record_in(view: View) -> Recreation:

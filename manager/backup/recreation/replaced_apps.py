@@ -16,11 +16,11 @@ from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import AppVersion
+from shoal.model.backups.recreation import NodeCopy, Recreation, RecreationProgress
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
-from shoal.model.recreation import NodeCopy, Recreation, RecreationProgress
 from shoal.model.rollouts import AppRollout
 from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes, volumes_of_slot
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name

@@ -14,7 +14,9 @@ from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import (
+from shoal.model.backups.take_over import PENDING, PendingTakeOver, TakenOver
+from shoal.model.changes import Delete, Group, Update
+from shoal.model.cluster_backups import (
     SCHEDULED,
     BackupSchedule,
     Credentials,
@@ -22,9 +24,7 @@ from shoal.model.backup import (
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.take_over import PENDING, PendingTakeOver, TakenOver
 
 MAX_KEPT = 10_000
 NO_SCHEDULE = (

@@ -14,13 +14,13 @@ from manager.operations.operations import Operations
 from shoal.common.clock import Clock
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import ScheduleRequest
-from shoal.model.backup_passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrase
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrase
+from shoal.model.backups.take_over import PendingTakeOver
+from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Delete, Group
+from shoal.model.cluster_backups import ScheduleRequest
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
-from shoal.model.image_backups import ImageBackup
-from shoal.model.take_over import PendingTakeOver
-from shoal.model.volume_backups import VolumeSchedule
 
 TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
 """Returns the times of the cluster's backup files at a place."""

@@ -7,7 +7,7 @@ from manager.state.view import View
 from shoal.common.backup.directory_process import silent_directories
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.share_watch import FOR_BACKUPS, watch_shares
-from shoal.model.backup import BackupSchedule
+from shoal.model.cluster_backups import BackupSchedule
 
 
 async def watch_backup_directory(view: View, run: Path | str) -> NoReturn:

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from manager.backup.storage_names import storage_name
 from manager.state.view import View
-from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase, OldPassphrases
+from shoal.model.backups.passphrases import REVOKE_COMMAND, OldPassphrase, OldPassphrases
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
 
 FILES_STAY = (

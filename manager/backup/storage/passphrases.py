@@ -11,9 +11,9 @@ from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED, Credentials, Destination
-from shoal.model.backup_passphrases import FormerSchedule, OldPassphrase, OldPassphrases
+from shoal.model.backups.passphrases import FormerSchedule, OldPassphrase, OldPassphrases
 from shoal.model.changes import Change
+from shoal.model.cluster_backups import SCHEDULED, Credentials, Destination
 
 MOST_KEPT = 8
 """restic tries at most 20 keys of a repository, and each costs time."""

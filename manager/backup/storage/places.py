@@ -8,7 +8,7 @@ from manager.backup.take_over import check_writable
 from manager.state.view import View
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 
 OpenStorage = Callable[[Destination, Credentials, Clock], AbstractAsyncContextManager[Storage]]
 

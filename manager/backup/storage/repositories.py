@@ -27,7 +27,7 @@ from shoal.common.backup.file_names import prefix_of, short_id
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 
 MARK = f"{VOLUMES}.shoal-id"

@@ -12,7 +12,7 @@ from itertools import pairwise
 
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
-from shoal.model.backup import MANUAL
+from shoal.model.cluster_backups import MANUAL
 from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT
 

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.reverse_proxy import LengthPrefixedUpstream, copy_both_ways
-from shoal.model.api.shoal_routes import REPOSITORY_TUNNEL
+from shoal.model.api.routes.shoal_routes import REPOSITORY_TUNNEL
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _MAX_CONNECTIONS = 16

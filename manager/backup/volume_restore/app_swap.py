@@ -15,10 +15,10 @@ from manager.operations.wait_until import wait_until
 from manager.state.data_locks import awaited_work
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, is_stopped
+from shoal.model.apps.data_work import DataWork, KeptSnapshot, Stage
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.data_work import DataWork, KeptSnapshot, Stage
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.objects import Service, Task
 from shoal.model.stored_causes import Why

@@ -10,11 +10,11 @@ from manager.backup.volumes.volume_users import services_using
 from manager.state.member_groups import group_of
 from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
+from shoal.model.backups.volume_backups import DUMP, RestoredVolume
 from shoal.model.defaults import image_of
 from shoal.model.formats.units import go_duration
 from shoal.model.formats.wording import first_names, utc_text
-from shoal.model.volume_backups import DUMP, RestoredVolume
 
 _NAMED = 10
 _OWN_SNAPSHOTS = {

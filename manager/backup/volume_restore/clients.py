@@ -26,7 +26,7 @@ from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.member_settings import (
+from shoal.model.apps.members.settings import (
     Setting,
     config_setting,
     host_names,
@@ -34,6 +34,7 @@ from shoal.model.apps.member_settings import (
     settings_of,
 )
 from shoal.model.apps.versions import short_name
+from shoal.model.backups.volume_backups import DUMP, RestoredVolume
 from shoal.model.defaults import is_job
 from shoal.model.errors import Unavailable
 from shoal.model.formats.wording import first_names
@@ -41,7 +42,6 @@ from shoal.model.ids import ConfigID
 from shoal.model.objects import Service
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import DUMP, RestoredVolume
 
 _NAMED = 10
 

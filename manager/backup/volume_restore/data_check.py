@@ -16,11 +16,11 @@ from manager.operations.credentials import registry_auth_of
 from manager.state.view import adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import DUMP, RestoredVolume
 from shoal.model.defaults import is_job
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import CHECK_DATA, is_on
-from shoal.model.volume_backups import DUMP, RestoredVolume
 
 
 class StagedFiles(NamedTuple):

@@ -23,13 +23,13 @@ from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.data_upgrades import DataSwitch
+from shoal.model.apps.data_work import KeptSnapshot, VersionBackup
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.data_work import KeptSnapshot, VersionBackup
+from shoal.model.backups.volume_backups import RestoredVolume
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.wording import first_names
 from shoal.model.requested_backups import KEPT_FOR
-from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import may_be_same
 

@@ -8,9 +8,13 @@ from msgspec.structs import replace
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
+from shoal.model.backups.unfinished_restores import (
+    EmptyVolume,
+    RestoreFailure,
+    UnfinishedRestore,
+)
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.unfinished_restores import EmptyVolume, RestoreFailure, UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
 def _record(view: View, restore: AppRestore) -> UnfinishedRestore:

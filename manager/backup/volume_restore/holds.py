@@ -12,11 +12,11 @@ from manager.operations.wait_until import wait_until
 from manager.state.keyed_changes import insert
 from manager.volumes import moves as volume_moves
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import DUMP, AppRestore, RestoredVolume
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import DUMP, AppRestore, RestoredVolume
 
 _RENEW_EVERY = HOLD_TIME / 4
 _PATIENCE = timedelta(minutes=2)

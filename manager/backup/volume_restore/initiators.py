@@ -11,13 +11,13 @@ from manager.apps.rollout.service_stops import starting_again
 from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.member_settings import config_setting
+from shoal.model.apps.members.settings import config_setting
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_job, job_schedule, restart_rule
 from shoal.model.ids import ConfigID, IdSource
 from shoal.model.objects import JobStatus, Service
-from shoal.model.restore_checks import RestoreCheck
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import RestartCondition
 

@@ -14,11 +14,11 @@ from manager.orchestration.replication import nodes
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.state.keyed_changes import insert
 from manager.state.view import View
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.changes import Change
 from shoal.model.errors import FailedPrecondition
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.replication.requests import Action, VolumeRequest
-from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.copies_label import initial_size, labelled_volumes, wants_copies
 
 _REPORT_SECONDS = 60.0

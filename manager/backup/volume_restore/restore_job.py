@@ -41,15 +41,15 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.keyed_changes import put
 from manager.state.view import is_stopped, primary_of
 from shoal.model.api.volume_backups import BackupSource, RestoreState
+from shoal.model.apps.data_work import ROLLBACK_RUN, KeptSnapshot
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.changes import Change, Update
-from shoal.model.data_work import ROLLBACK_RUN, KeptSnapshot
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)

@@ -29,9 +29,9 @@ from shoal.model.api.volume_backups import (
     app_command,
 )
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import DUMP, AppRestore, RestoredVolume
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, first_names, utc_text
-from shoal.model.volume_backups import DUMP, AppRestore, RestoredVolume
 
 _Pair = tuple[Saved, AppVolume]
 

@@ -25,14 +25,14 @@ from shoal.model.api.volume_backups import (
     app_command,
 )
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.data_work import Stage
+from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Delete, Group, Update
-from shoal.model.data_work import Stage
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.objects import Service
-from shoal.model.restore_checks import RestoreCheck
 from shoal.model.stored_causes import Why
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
 def check_idle(view: View, app: str) -> None:

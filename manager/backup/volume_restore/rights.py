@@ -10,9 +10,9 @@ from shoal.common.engine_http.callers import caller_apps, caller_is_limited, cal
 from shoal.model.access.privileges import refuse
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.errors import PermissionDenied
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 

@@ -11,8 +11,8 @@ from manager.apps.history.version_backups import backups_of
 from manager.backup.volume_restore.kept_files import Returns
 from manager.state.view import View
 from shoal.model.apps.data_upgrades import StopSnapshots
+from shoal.model.apps.data_work import VersionBackup
 from shoal.model.apps.versions import AppVersion
-from shoal.model.data_work import VersionBackup
 from shoal.model.formats.wording import utc_text
 
 

@@ -5,10 +5,10 @@ from datetime import datetime
 
 from manager.backup.volumes.volume_users import services_using
 from manager.state.view import View, creation_order, is_stopped
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import MISSING_IMAGES, parse_cause
-from shoal.model.volume_backups import RestoredVolume
 
 
 def missing_images(view: View, volumes: Sequence[RestoredVolume]) -> Iterator[str]:

@@ -27,12 +27,12 @@ from manager.state.view import View, is_stopped
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy
+from shoal.model.apps.data_work import KeptSnapshot
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
-from shoal.model.data_work import KeptSnapshot
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.rollouts import AppRollout
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim, copy_name
 
 NODE_WAIT = timedelta(minutes=10)

@@ -37,19 +37,19 @@ from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.one_shots import is_restored_server
 from manager.state.view import is_stopped
 from shoal.common.aio.concurrent import run_all
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Update
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service
-from shoal.model.restore_checks import RestoreCheck
 from shoal.model.rollouts import Trouble, Watch
 from shoal.model.sidecars import owner_names
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
-from shoal.model.volume_backups import AppRestore
 
 _IMAGE_WAIT = timedelta(seconds=30)
 """A later attempt may find the image, as when the leader loads it from a backup."""

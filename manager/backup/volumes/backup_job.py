@@ -40,16 +40,9 @@ from manager.backup.volumes.storages import read_saved
 from manager.backup.volumes.thinning import Thinning
 from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View, primary_of
-from shoal.model.backup import MANUAL, SCHEDULED
-from shoal.model.changes import Change, Update
-from shoal.model.defaults import image_of
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
-from shoal.model.formats.wording import utc_text
-from shoal.model.replication.records import ReplicatedVolume
-from shoal.model.restore_tests import BackupDoubt
-from shoal.model.shoal_labels import abandoned_hosts
-from shoal.model.take_over import TakenOver
-from shoal.model.volume_backups import (
+from shoal.model.backups.restore_tests import BackupDoubt
+from shoal.model.backups.take_over import TakenOver
+from shoal.model.backups.volume_backups import (
     DUMP,
     DatabaseBackup,
     FinishedBackup,
@@ -57,7 +50,14 @@ from shoal.model.volume_backups import (
     VolumeOrigin,
     VolumeSchedule,
 )
-from shoal.model.volume_jobs import BackedUp
+from shoal.model.backups.volume_jobs import BackedUp
+from shoal.model.changes import Change, Update
+from shoal.model.cluster_backups import MANUAL, SCHEDULED
+from shoal.model.defaults import image_of
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.formats.wording import utc_text
+from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, DOUBT, MEMBER_IMAGE, MEMBER_OF
 
 _log = structlog.get_logger(__name__)

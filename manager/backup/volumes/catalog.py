@@ -12,7 +12,7 @@ from msgspec import Struct
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
-from shoal.model.volume_backups import DUMP
+from shoal.model.backups.volume_backups import DUMP
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, MEMBER_IMAGE, MEMBER_OF
 
 _LONGEST_BACKUP = timedelta(hours=1)

@@ -22,10 +22,10 @@ from shoal.model.container import Mount
 from shoal.model.defaults import is_global
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand
 from shoal.model.shoal_labels import backup_exclusions
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.task_context import context_of
-from shoal.model.template import expand
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import (
     is_named_by_node,

@@ -10,17 +10,17 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.backups.volume_jobs import DumpLoader, DumpSource
 from shoal.model.defaults import is_job
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand
 from shoal.model.shoal_labels import LOAD_COMMAND
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.task_context import context_of
-from shoal.model.template import expand
-from shoal.model.volume_jobs import DumpLoader, DumpSource
 from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 

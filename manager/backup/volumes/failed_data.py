@@ -11,10 +11,10 @@ from manager.backup.volumes.coverage import AppVolume
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.one_shots import is_restored_server
 from manager.state.view import View, is_stopped
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
 from shoal.model.objects import Service
-from shoal.model.restore_checks import RestoreCheck
 
 
 def restore_doubt(view: View, volume: AppVolume, now: datetime) -> str:

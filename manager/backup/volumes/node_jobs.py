@@ -25,14 +25,11 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
-from shoal.model.api import shoal_routes
-from shoal.model.api.route import Route
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import Route
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import short_name
-from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
-from shoal.model.ids import NodeID
-from shoal.model.objects import Node
-from shoal.model.volume_jobs import (
+from shoal.model.backups.volume_jobs import (
     BackedUp,
     BackupJob,
     DumpLoader,
@@ -44,6 +41,9 @@ from shoal.model.volume_jobs import (
     SwitchJob,
     Tested,
 )
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 Show = Callable[[str], Awaitable[None]]

@@ -14,9 +14,9 @@ from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import RUNNING_GRACE, Schedule, record_of
 from manager.state.member_groups import groups_of_app
 from manager.state.view import View, primary_of
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
+from shoal.model.backups.volume_backups import DUMP, VolumeBackupRecord
 from shoal.model.defaults import image_of
-from shoal.model.volume_backups import DUMP, VolumeBackupRecord
 from shoal.model.volumes.dump_settings import DumpSettings
 
 _DATABASE = re.compile("postg|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")

@@ -19,12 +19,12 @@ from manager.state.member_groups import groups_of_app
 from manager.state.sidecars import linked_services
 from manager.state.view import View
 from manager.volumes.replication.primary_only import primary_name
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import NodeRole
-from shoal.model.volume_backups import RestoredVolume
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import VolumeClaim
 

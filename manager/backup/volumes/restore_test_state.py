@@ -6,11 +6,11 @@ from manager.backup.due import TEST, due_at
 from manager.backup.volumes.coverage import AppVolume
 from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreTest, RestoreTestResult, app_command
+from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
+from shoal.model.backups.volume_backups import FinishedBackup
 from shoal.model.formats.wording import utc_text
 from shoal.model.objects import Service
-from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.shoal_labels import RESTORE_TEST, is_on
-from shoal.model.volume_backups import FinishedBackup
 
 
 def writers_of(view: View, volume: AppVolume) -> list[Service]:

@@ -18,10 +18,10 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
 from manager.state.view import View
+from shoal.model.apps.data_work import BackupRule, DataWork, KeptSnapshot, Stage
+from shoal.model.backups.volume_backups import AppRestore, BackupOrder, VolumeBackupRecord
+from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update
-from shoal.model.data_work import BackupRule, DataWork, KeptSnapshot, Stage
-from shoal.model.volume_backups import AppRestore, BackupOrder, VolumeBackupRecord
-from shoal.model.volume_jobs import BackedUp
 
 
 def why_no_backup(view: View, app: str) -> str:

@@ -12,15 +12,11 @@ from manager.state.keyed_changes import put
 from manager.state.view import View, is_review_app
 from shoal.model.api.repositories import check_retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
-from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord, VolumeSchedule
 from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
-from shoal.model.volume_backups import (
-    BackupOrder,
-    VolumeBackupRecord,
-    VolumeSchedule,
-)
 
 MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")

@@ -29,9 +29,7 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.formats.wording import utc_text
-from shoal.model.volume_backups import (
+from shoal.model.backups.volume_backups import (
     DUMP,
     AppRestore,
     DatabaseBackup,
@@ -40,6 +38,8 @@ from shoal.model.volume_backups import (
     VolumeBackupRecord,
     VolumeSchedule,
 )
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
+from shoal.model.formats.wording import utc_text
 
 GRACE = timedelta(hours=1)
 RUNNING_GRACE = timedelta(hours=6)

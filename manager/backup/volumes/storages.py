@@ -16,7 +16,7 @@ from manager.store.encryption import Sealer
 from shoal.common.aio.concurrent import run_all
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Credentials
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 
 OpenVolumes = Callable[[BackupSource, str], AbstractAsyncContextManager[Repositories]]

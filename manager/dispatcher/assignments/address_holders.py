@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping
 from manager.state.serving import gets_requests, is_on_down_node
 from manager.state.view import View, creation_order
 from shoal.model.assignment import NetworkEndpoint
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.objects import Task
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.states import TaskState
 
 

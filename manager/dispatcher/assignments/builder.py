@@ -56,15 +56,15 @@ from shoal.model.defaults import (
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, Service, Task
-from shoal.model.resources import resource_environment
 from shoal.model.run_options import run_options
+from shoal.model.services.resources import resource_environment
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand_container
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import NodeState, TaskState
-from shoal.model.task_context import context_of
 from shoal.model.task_labels import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
-from shoal.model.template import expand_container
 
 NOTHING_ASSIGNED = Assignments()
 

@@ -34,7 +34,6 @@ from shoal.model.assignment import (
     NetworkService,
 )
 from shoal.model.changes import Event, Failure
-from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.ids import NetworkID, ServiceID, TaskID
 from shoal.model.objects import (
     Network,
@@ -43,6 +42,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.volumes.locations import AnonymousVolumes
 
 

@@ -12,7 +12,6 @@ from shoal.model.assignment import (
     TaskNetwork,
 )
 from shoal.model.defaults import endpoint_of, is_job
-from shoal.model.endpoint_options import fixed_addresses, fixed_mac
 from shoal.model.formats.addresses import mac_of_endpoint, without_prefix
 from shoal.model.ids import NetworkID, NodeID
 from shoal.model.objects import (
@@ -24,10 +23,11 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.run_options import DOMAINNAME, run_options
+from shoal.model.services.endpoint_options import fixed_addresses, fixed_mac
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand
 from shoal.model.spec.network import is_encrypted, mtu_of
 from shoal.model.states import TaskState
-from shoal.model.task_context import context_of
-from shoal.model.template import expand
 
 
 def container_id_of(task: Task) -> str:

@@ -14,9 +14,9 @@ from shoal.model.assignment import Payload
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ConfigID, SecretID
 from shoal.model.objects import Config, Secret, Task
+from shoal.model.services.template import Context, expand
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
-from shoal.model.template import Context, expand
 
 OpenSecret = Callable[[Secret], bytes]
 """Returns a secret's decrypted content."""

@@ -7,10 +7,10 @@ was uploaded for has been seeded, to avoid two extra copies on disk.
 from collections.abc import Iterable
 
 from manager.state.view import View, primary_of
-from shoal.model.apps.project_binds import SeedState, content_digest, seed_images
+from shoal.model.apps.files.project_binds import SeedState, content_digest, seed_images
+from shoal.model.apps.service_images import image_names
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.objects import Node
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, copy_name

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from manager.state.member_groups import groups_of_app
 from manager.state.view import View, adopted_volumes, has_one_pinned_replica
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
 from shoal.model.apps.versions import short_name
 from shoal.model.assignment import NetworkService
 from shoal.model.defaults import Mode, mode_of, replicas_of, update_rule

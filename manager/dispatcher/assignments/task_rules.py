@@ -10,9 +10,9 @@ from manager.state.lifecycle.local_restarts import local_restarts
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts
-from shoal.model.apps.journal import SpecJournal
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.records import AppOrigin
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.changes import Event

@@ -15,8 +15,8 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import AssignedReplication, DiscardedCopy, ReplicatedVolume
-from shoal.model.task_context import context_of_slot
-from shoal.model.template import expand
+from shoal.model.services.task_context import context_of_slot
+from shoal.model.services.template import expand
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 

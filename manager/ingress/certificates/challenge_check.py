@@ -23,8 +23,8 @@ from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import failure_reason, read_small_body
 from shoal.model.errors import ResourceExhausted
 from shoal.model.ingress.certificates import CHALLENGE_PATH
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import Node
-from shoal.model.public_addresses import NodeAddresses
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5)
 _POLL_SECONDS = 0.2

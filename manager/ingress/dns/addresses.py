@@ -16,8 +16,8 @@ from manager.state.serving import is_down
 from manager.state.view import View, has_mesh, is_shutting_down, public_addresses_of
 from shoal.model.formats.addresses import family_of
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZoneState, NodeAddress
+from shoal.model.nodes.public_addresses import NodeAddresses, is_private
 from shoal.model.objects import Node
-from shoal.model.public_addresses import NodeAddresses, is_private
 from shoal.model.states import Availability
 
 MAX_ADDRESSES = 4

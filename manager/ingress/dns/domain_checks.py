@@ -5,8 +5,8 @@ import shlex
 from manager.ingress.dns.status import name_status
 from manager.ingress.dns.zones import name_answering
 from manager.state.view import View
+from shoal.model.api.apps.domains import DnsCheck, DnsState, DomainStatus
 from shoal.model.api.dns import NameState
-from shoal.model.api.domains import DnsCheck, DnsState, DomainStatus
 
 
 def managed_check(view: View, row: DomainStatus) -> DnsCheck:

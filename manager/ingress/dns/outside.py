@@ -29,7 +29,7 @@ from shoal.model.api.dns import Provider
 from shoal.model.errors import ClusterError
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.dns_records import DnsZone, Lookup
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 _SILENT_SECONDS = 30.0
 _CALL_SECONDS = 1800.0  # also a provider that lists without end is given up

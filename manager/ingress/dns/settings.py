@@ -10,7 +10,7 @@ from shoal.model.api.dns import Provider, ZoneRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import host_and_port, is_ip_address
 from shoal.model.ingress.domain_label import parse_domain, port_number
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 _ALGORITHMS = tuple(
     f"hmac-{name}" for name in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")

@@ -12,7 +12,7 @@ from shoal.model.api.dns import DnsStatus, NameState, NameStatus, ZoneStatus
 from shoal.model.formats.addresses import family_of
 from shoal.model.ingress.certificates import CertificateOrder
 from shoal.model.ingress.dns_records import DnsName, DnsZone, Lookup
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 
 def wanted_addresses(view: View, name: DnsName) -> tuple[tuple[str, ...], str]:

@@ -8,6 +8,7 @@ from manager.state.capabilities import has_capability
 from manager.state.pauses import FLOATING_IP
 from manager.state.serving import is_down
 from manager.state.view import View, public_addresses_of
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
@@ -22,7 +23,6 @@ from shoal.model.ingress.floating_ip import (
 from shoal.model.mesh import NodeMeshReport
 from shoal.model.objects import Node
 from shoal.model.states import Availability
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _NAMED = 10
 _CHOOSE = "Choose a free address of the nodes' LAN, outside the router's DHCP range"

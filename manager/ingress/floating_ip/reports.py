@@ -11,7 +11,7 @@ from manager.state.serving import is_down
 from manager.state.view import View, floating_ip_of
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
-from shoal.model.api.shoal_routes import FLOATING_IP_REPORT
+from shoal.model.api.routes.shoal_routes import FLOATING_IP_REPORT
 from shoal.model.capabilities import Capability
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID

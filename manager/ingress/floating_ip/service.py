@@ -23,8 +23,8 @@ from shoal.model.ingress.floating_ip import (
     address_of_task,
 )
 from shoal.model.mesh import MeshSettings
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Node, Service, StoredObject, Task
-from shoal.model.restarts import NodeRestart
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.network import HOST
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec

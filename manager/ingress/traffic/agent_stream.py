@@ -7,7 +7,7 @@ import msgspec
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
-from shoal.model.api.shoal_routes import HOST_TRAFFIC
+from shoal.model.api.routes.shoal_routes import HOST_TRAFFIC
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.traffic import NodeTraffic, TrafficQuery

@@ -18,12 +18,12 @@ from manager.store.codec import encode
 from manager.store.commit import MAX_OPS
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, current_caller
-from shoal.model.alerts import Alert, AlertChannel, AlertSilence
 from shoal.model.api.alerts import ChannelKind, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.units import parse_duration
+from shoal.model.problems.alerts import Alert, AlertChannel, AlertSilence
 
 _MAX_CHANNELS = 20
 _MAX_COMMENT = 200

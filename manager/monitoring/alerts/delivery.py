@@ -15,9 +15,9 @@ from manager.store.encryption import Sealer
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.error_text import printable
 from shoal.common.outbound.http_client import failure_reason, http_session, send_request
-from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind, ChannelSpec
 from shoal.model.errors import Unavailable
+from shoal.model.problems.alerts import AlertChannel
 
 _SECONDS = 15.0
 _BODY_SECONDS = 2.0

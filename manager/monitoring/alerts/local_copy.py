@@ -15,10 +15,10 @@ from manager.store.election import Candidate, Leader
 from manager.store.memory import Memory
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.access.records import AccessSettings
-from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.api.problems import ProblemKind
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import Cluster, Node
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.problems.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 
 _log = structlog.get_logger(__name__)
 

@@ -9,12 +9,12 @@ from manager.state.view import View, manager_contacts
 from shoal.common.error_text import printable
 from shoal.model.access.api import DEFAULT_PORT
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
-from shoal.model.alerts import Alert
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
+from shoal.model.problems.alerts import Alert
 from shoal.model.spec.cluster import NAME_LABEL
 
 SUMMARY = "summary"

@@ -21,11 +21,11 @@ from manager.orchestration.controller_runner import Context
 from manager.store.commit import OUTCOME_SECONDS
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.alerts import Alert, AlertChannel
 from shoal.model.api.problems import NO_QUORUM, TWO_MANAGERS, Problem, ProblemKind
 from shoal.model.changes import Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.problems.alerts import Alert, AlertChannel
 
 _log = structlog.get_logger(__name__)
 

@@ -12,10 +12,10 @@ from manager.state.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic
-from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
+from shoal.model.problems.alerts import AlertChannel
 
 _log = structlog.get_logger(__name__)
 

@@ -9,9 +9,15 @@ from manager.monitoring.alerts.rules import Tracker
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store import activity_log, keys
-from shoal.model.alerts import TIMERS_NAME, Alert, AlertChannel, AlertSilence, AlertTimers
-from shoal.model.audit import SHOAL, Entry
+from shoal.model.access.audit import SHOAL, Entry
 from shoal.model.changes import Delete, Group, Record, Update
+from shoal.model.problems.alerts import (
+    TIMERS_NAME,
+    Alert,
+    AlertChannel,
+    AlertSilence,
+    AlertTimers,
+)
 
 KEPT_RESOLVED = 100
 _TIMERS_RENEWED, _TIMERS_TRUSTED = timedelta(minutes=1), timedelta(minutes=5)

@@ -6,15 +6,6 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.state.view import View, is_lost
-from shoal.model.alerts import (
-    SETTINGS_NAME,
-    Alert,
-    AlertChannel,
-    AlertSettings,
-    AlertSilence,
-    AlertTimers,
-    Delivery,
-)
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
     NO_QUORUM,
@@ -31,6 +22,15 @@ from shoal.model.api.problems import (
     ProblemKind,
     Severity,
     is_alerted,
+)
+from shoal.model.problems.alerts import (
+    SETTINGS_NAME,
+    Alert,
+    AlertChannel,
+    AlertSettings,
+    AlertSilence,
+    AlertTimers,
+    Delivery,
 )
 
 ALL = "all"

@@ -4,7 +4,6 @@ from datetime import datetime
 
 from manager.monitoring.alerts.rules import RESOLVED, is_silenced, settings_of
 from manager.state.view import View
-from shoal.model.alerts import Alert, AlertChannel, AlertSilence
 from shoal.model.api.alerts import (
     AlertsStatus,
     AlertStatus,
@@ -13,6 +12,7 @@ from shoal.model.api.alerts import (
     SilenceStatus,
 )
 from shoal.model.formats.units import go_duration
+from shoal.model.problems.alerts import Alert, AlertChannel, AlertSilence
 
 
 def alerts_status(view: View, now: datetime) -> AlertsStatus:

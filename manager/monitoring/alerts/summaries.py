@@ -11,12 +11,12 @@ from manager.monitoring.alerts.rules import is_silenced
 from manager.state.pauses import IMAGE_CHECK
 from manager.state.view import View
 from shoal.common.error_text import printable
-from shoal.model.alerts import Alert, AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import Severity
+from shoal.model.apps.image_checks import DAILY, DailyImageCheck
 from shoal.model.changes import Group, Update
 from shoal.model.ids import NodeID
-from shoal.model.image_checks import DAILY, DailyImageCheck
+from shoal.model.problems.alerts import Alert, AlertChannel
 
 _KIND = "outdated-images"
 _ADVICE = "`shoal outdated` lists all images, and `shoal update APP` deploys new digests."

@@ -15,16 +15,16 @@ from manager.orchestration.tasks.global_nodes import accepts_new_tasks, constrai
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
+from shoal.model.api.apps.services import successor_name
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
-from shoal.model.api.services import successor_name
-from shoal.model.api.shoal_routes import NODE_SET_AVAILABILITY
+from shoal.model.api.routes.shoal_routes import NODE_SET_AVAILABILITY
 from shoal.model.apps.settings import AppSettings, secret_name
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.objects import Node, Service, Task
-from shoal.model.resources import reservations_of
+from shoal.model.services.constraints import first_unmet
+from shoal.model.services.resources import reservations_of
 from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 

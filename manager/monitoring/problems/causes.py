@@ -12,12 +12,12 @@ from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
 from manager.orchestration.tasks.readiness import trouble_of
 from shoal.model.api.problems import ProblemKind
+from shoal.model.apps.service_images import image_names
 from shoal.model.defaults import image_registry
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Task
-from shoal.model.resources import reservations_of
-from shoal.model.service_images import image_names
+from shoal.model.services.resources import reservations_of
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import (
     EXITS,

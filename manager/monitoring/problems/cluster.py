@@ -22,11 +22,15 @@ from shoal.model.api.problems import (
     Severity,
 )
 from shoal.model.api.quorum import RECOVER_COMMAND
-from shoal.model.api.shoal_routes import BACKUP_RUN, CERTIFICATE_REMOVE, CERTIFICATE_RETRY
-from shoal.model.backup import BackupSchedule
+from shoal.model.api.routes.shoal_routes import (
+    BACKUP_RUN,
+    CERTIFICATE_REMOVE,
+    CERTIFICATE_RETRY,
+)
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
-from shoal.model.store_usage import DATA_LIMIT, store_warning
+from shoal.model.problems.store_usage import DATA_LIMIT, store_warning
 
 
 def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:

@@ -6,8 +6,8 @@ from manager.backup.definitions.status import covered_apps
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import BACKUP_RUN
-from shoal.model.app_definitions import DefinitionBackup
+from shoal.model.api.routes.shoal_routes import BACKUP_RUN
+from shoal.model.backups.app_definitions import DefinitionBackup
 
 
 def definition_backup_problems(view: View) -> Iterator[Problem]:

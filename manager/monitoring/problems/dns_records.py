@@ -9,7 +9,7 @@ from manager.state.pauses import DNS_RESUME_COMMAND, DNS_ZONES
 from manager.state.view import View
 from shoal.model.api.dns import NameState, NameStatus, ZoneStatus
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import DNS_RESUME
+from shoal.model.api.routes.shoal_routes import DNS_RESUME
 from shoal.model.ingress.dns_records import DnsZone
 
 _LIST = Action(label="Show the DNS records", command="shoal dns ls", link="/domains")

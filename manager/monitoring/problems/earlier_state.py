@@ -8,9 +8,9 @@ from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.wording import listed, sentences
 from manager.state.view import View, incarnation_of
 from shoal.model.api.problems import EARLIER_STATE, Action, Problem, ProblemKind, Severity
-from shoal.model.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.problems.earlier_state import CAUSE, FORCE_COMMAND, LOSSES, NO_LOSS, NodeAhead
 
 
 def nodes_ahead(view: View) -> list[Node]:

@@ -7,12 +7,12 @@ from msgspec import Struct, field
 
 from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.ingress_checks import FirewallFinding
+from shoal.model.api.node_checks.ingress_checks import FirewallFinding
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
-from shoal.model.store_usage import StoreUsage
+from shoal.model.problems.store_usage import StoreUsage
 
 
 class TaskOutput(Struct, frozen=True, kw_only=True):

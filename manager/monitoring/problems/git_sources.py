@@ -11,7 +11,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.state.pauses import GIT_SOURCES
 from manager.state.view import View
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.api.problems import (
     OF_GIT,
     PARTLY_UPDATED,

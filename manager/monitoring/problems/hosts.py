@@ -20,11 +20,11 @@ from manager.state.lifecycle.unattended_tasks import keeps_requests
 from manager.state.view import View, contact_address_of, has_mesh, is_lost
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.routes.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.api.self_test import MEMORY_REMEDY
-from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.defaults import ingress_ports, protocol_of
+from shoal.model.nodes.restarts import RESTART_LIMIT
 from shoal.model.objects import Node
-from shoal.model.restarts import RESTART_LIMIT
 from shoal.model.states import Availability, NodeState
 from shoal.model.stored_causes import Why, parse_cause
 

@@ -6,9 +6,9 @@ from manager.backup.images.status import image_status
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import BACKUP_RUN
-from shoal.model.backup import SCHEDULED
-from shoal.model.image_backups import ImageRestoreFailure
+from shoal.model.api.routes.shoal_routes import BACKUP_RUN
+from shoal.model.backups.image_backups import ImageRestoreFailure
+from shoal.model.cluster_backups import SCHEDULED
 
 
 def image_backup_problems(view: View) -> Iterator[Problem]:

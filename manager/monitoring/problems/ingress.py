@@ -14,7 +14,7 @@ from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost, is_stopped
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import INGRESS_ENABLE
+from shoal.model.api.routes.shoal_routes import INGRESS_ENABLE
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings

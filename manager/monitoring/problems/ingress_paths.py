@@ -20,7 +20,7 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.ingress_checks import FailedCheck, Step
+from shoal.model.api.node_checks.ingress_checks import FailedCheck, Step
 from shoal.model.api.problems import OF_INGRESS_PATH, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import routes_of

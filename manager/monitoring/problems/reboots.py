@@ -8,9 +8,9 @@ from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.pauses import REBOOTS
 from manager.state.view import View, machine_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import REBOOT_CANCEL
+from shoal.model.api.routes.shoal_routes import REBOOT_CANCEL
 from shoal.model.formats.wording import ago
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     CANCEL_COMMAND,
     QUEUE,
     SCHEDULE,

@@ -5,8 +5,8 @@ from shlex import quote
 from urllib.parse import urlencode
 
 from shoal.model.api.problems import Action, Input, Request
-from shoal.model.api.route import Route
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.shoal_routes import (
     SERVICE_CHANGE,
     SERVICE_RESTART,
     SERVICE_RESUME,

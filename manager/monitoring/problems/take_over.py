@@ -6,8 +6,8 @@ from manager.backup.take_over import OTHER_PLACE_COMMAND, paused_place, paused_w
 from manager.monitoring.problems.wording import sentences
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.backups.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
 from shoal.model.formats.wording import utc_text
-from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
 
 
 def pending_take_over(view: View) -> Iterator[Problem]:

@@ -7,7 +7,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
-from shoal.model.leader_losses import RECENT, WINDOW, LeaderLosses
+from shoal.model.nodes.leader_losses import RECENT, WINDOW, LeaderLosses
 
 UNSTEADY = "leader/unsteady"
 _LOSSES = 3

@@ -30,7 +30,7 @@ from manager.orchestration.scheduler.volume_advice import (
 )
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
+from shoal.model.api.routes.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
 from shoal.model.api.volume_backups import (
     BackupState,
     VolumeBackup,
@@ -38,11 +38,11 @@ from shoal.model.api.volume_backups import (
     pause_commands,
 )
 from shoal.model.apps.versions import app_of
-from shoal.model.backup import BackupSchedule
-from shoal.model.backup_passphrases import REVOKE_COMMAND
+from shoal.model.backups.passphrases import REVOKE_COMMAND
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.formats.wording import ago, utc_text
 from shoal.model.shoal_labels import BACKUP_EXCLUDE
-from shoal.model.volume_backups import AppRestore
 
 _TITLES = {
     BackupState.FAILED: "The backup of {} has failed",

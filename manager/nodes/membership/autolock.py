@@ -20,7 +20,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import is_locked
 from shoal.common.linux.checked_reads import DamagedFile
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.spec.cluster import UnlockRequest
 
 _log = structlog.get_logger(__name__)

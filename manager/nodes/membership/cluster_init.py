@@ -25,8 +25,8 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import find_version, known_bugs_of, version_text
 from shoal.common.host.mesh_file import advertised_membership
+from shoal.common.host.programs.etcd_known_bugs import find_version, known_bugs_of, version_text
 from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from manager.store.raft_log import SNAPSHOT_ENTRIES
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import Version
+from shoal.common.host.programs.etcd_known_bugs import Version
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.units import parse_size
 from shoal.model.ids import ClusterID, NodeID

@@ -25,8 +25,8 @@ from manager.nodes.membership.etcd_flags import (
 from manager.nodes.membership.etcd_membership import RETRY_SECONDS, AddedLearner, MemberAPI
 from manager.store.kv import KV, Status
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import Version
 from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.programs.etcd_known_bugs import Version
 from shoal.common.host.supervisor_messages import Reply
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port

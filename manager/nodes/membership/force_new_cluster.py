@@ -25,10 +25,10 @@ from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.model.changes import Group, Update
-from shoal.model.earlier_state import NodeAhead
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
+from shoal.model.problems.earlier_state import NodeAhead
 from shoal.model.states import NodeRole, NodeState
 
 _log = structlog.get_logger(__name__)

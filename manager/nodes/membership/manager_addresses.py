@@ -25,7 +25,7 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.host.config import HostConfig
-from shoal.model.api.docker_routes import SWARM_SET_MANAGERS
+from shoal.model.api.routes.docker_routes import SWARM_SET_MANAGERS
 from shoal.model.changes import Event
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID

@@ -23,7 +23,7 @@ from manager.store.read_barrier import ReadBarrier
 from proto import members_pb2, members_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import MANAGERS, Access
-from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.programs.etcd_known_bugs import find_version
 from shoal.common.host.release_files import THIS_RELEASE
 from shoal.common.pki.tls import peer_of_call
 from shoal.model.changes import Group, Update

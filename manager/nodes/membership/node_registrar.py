@@ -41,9 +41,9 @@ from shoal.model.errors import (
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node
+from shoal.model.problems.wrong_clocks import skew_problem
 from shoal.model.spec.node import NodeSpec
 from shoal.model.validate.mesh import canonical_candidate
-from shoal.model.wrong_clocks import skew_problem
 
 _log = structlog.get_logger(__name__)
 

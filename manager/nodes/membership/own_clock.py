@@ -12,7 +12,12 @@ from shoal.common.linux.libc import is_clock_synchronized
 from shoal.common.pki.certificates import load_chain
 from shoal.common.pki.identity import Identity
 from shoal.model.api.host_problems import HostProblem
-from shoal.model.wrong_clocks import BEHIND, JUMPED, before_cluster_problem, jump_problem
+from shoal.model.problems.wrong_clocks import (
+    BEHIND,
+    JUMPED,
+    before_cluster_problem,
+    jump_problem,
+)
 
 CHECK_SECONDS = 10.0
 _ACCEPT_SECONDS = 24 * 3600.0

@@ -22,8 +22,8 @@ from manager.store.memory import Memory
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Change, Delete, Event, Update
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Node
-from shoal.model.restarts import NodeRestart
 from shoal.model.states import NodeState
 
 SETTLE_SECONDS = 30.0

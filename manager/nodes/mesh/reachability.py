@@ -26,14 +26,14 @@ from shoal.model.changes import Change, Delete, Event
 from shoal.model.formats.addresses import family_of
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer
-from shoal.model.objects import Service, Task
-from shoal.model.public_addresses import (
+from shoal.model.nodes.public_addresses import (
     NodeAddresses,
     addresses_to_check,
     contact_address,
     known_addresses,
     public_addresses,
 )
+from shoal.model.objects import Service, Task
 
 _TIMEOUT = aiohttp.ClientTimeout(total=3)
 _UNROUTED_DOMAIN = "shoal-probe.invalid"

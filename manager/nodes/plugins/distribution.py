@@ -23,11 +23,11 @@ from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import build_target
-from shoal.model.api.shoal_routes import PLUGIN_COPY_INSPECT
+from shoal.model.api.routes.shoal_routes import PLUGIN_COPY_INSPECT
 from shoal.model.changes import Change, Delete
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.plugins import ClusterPlugin, PluginCopy
+from shoal.model.nodes.plugins import ClusterPlugin, PluginCopy
 
 _log = structlog.get_logger(__name__)
 

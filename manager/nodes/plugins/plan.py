@@ -9,8 +9,15 @@ from msgspec import Struct
 from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
+from shoal.model.nodes.plugins import (
+    COPIED,
+    PROBLEM,
+    REVISION,
+    ClusterPlugin,
+    labelled,
+    reported,
+)
 from shoal.model.objects import Node
-from shoal.model.plugins import COPIED, PROBLEM, REVISION, ClusterPlugin, labelled, reported
 from shoal.model.states import NodeRole, NodeState
 
 

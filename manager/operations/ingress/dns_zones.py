@@ -18,10 +18,10 @@ from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.common.clock import Clock
 from shoal.model.api.dns import AddedNames, NamesRequest, Provider, RemovalRequest
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ingress.dns_records import DnsName, DnsZone, DnsZoneState
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 MAX_ZONES, MAX_NAMES = 50, 50
 _NEEDS = {

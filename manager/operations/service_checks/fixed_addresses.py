@@ -12,16 +12,16 @@ from manager.orchestration.allocator.networks import chosen_pools
 from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
-from shoal.model.endpoint_options import (
+from shoal.model.formats.addresses import family_of, network_of
+from shoal.model.ids import NetworkID
+from shoal.model.objects import Network, Service, Task
+from shoal.model.services.endpoint_options import (
     MAC_ADDRESS,
     fixed_addresses,
     fixed_mac,
     option_of,
     options_on,
 )
-from shoal.model.formats.addresses import family_of, network_of
-from shoal.model.ids import NetworkID
-from shoal.model.objects import Network, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import invalid
 

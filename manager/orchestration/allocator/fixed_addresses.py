@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
-from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import address_to_int
 from shoal.model.objects import Network, Service, Task
+from shoal.model.services.endpoint_options import fixed_addresses
 
 
 def has_chosen_subnet(network: Network) -> bool:

@@ -22,7 +22,6 @@ from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_on_host_network
-from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import (
@@ -33,6 +32,7 @@ from shoal.model.objects import (
     Task,
     TaskStatus,
 )
+from shoal.model.services.endpoint_options import fixed_addresses
 from shoal.model.states import TaskState
 
 MESSAGE = "pending task scheduling"

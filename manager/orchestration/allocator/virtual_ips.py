@@ -20,10 +20,10 @@ from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports
-from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import Network, NetworkPool, Service, VirtualIP
+from shoal.model.services.endpoint_options import fixed_addresses
 
 DNSRR = "dnsrr"
 Pools = tuple[NetworkPool, ...]

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.service_rules import node_changed, task_changed
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, SpecJournal, journal_app, journal_key
+from shoal.model.apps.spec_journal import Outcome, SpecJournal, journal_app, journal_key
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Event

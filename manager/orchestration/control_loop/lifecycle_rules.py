@@ -14,11 +14,11 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.records import ServiceScale
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.objects import KeyedObject, Node, Service, Task
 from shoal.model.rollouts import AppRollout
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 

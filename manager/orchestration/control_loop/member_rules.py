@@ -6,7 +6,7 @@ from manager.orchestration.control_loop.service_rules import node_changed, task_
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task

@@ -14,8 +14,8 @@ from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.rollouts import AppRollout
+from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.volumes.locations import NodeVolumeDetails
 

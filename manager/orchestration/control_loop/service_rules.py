@@ -11,6 +11,9 @@ from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
+from shoal.model.backups.take_over import PendingTakeOver
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Event
 from shoal.model.defaults import is_global, is_job, mounts_in
 from shoal.model.ids import NodeID, ServiceID
@@ -25,9 +28,6 @@ from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
-from shoal.model.take_over import PendingTakeOver
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,

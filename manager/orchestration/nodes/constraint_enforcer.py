@@ -18,7 +18,7 @@ from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node, NodeDescription, Task
-from shoal.model.resources import (
+from shoal.model.services.resources import (
     FreeResources,
     free_generic_resources,
     missing_resource,

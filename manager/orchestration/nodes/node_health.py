@@ -20,8 +20,8 @@ from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.nodes.restarts import RESTART_LIMIT
 from shoal.model.objects import Node
-from shoal.model.restarts import RESTART_LIMIT
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why, parse_cause
 

@@ -21,7 +21,7 @@ from manager.state.member_groups import group_of
 from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests, is_unhealthy
 from manager.state.view import View
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Decision, Delete, Group

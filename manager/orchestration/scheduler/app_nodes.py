@@ -28,7 +28,7 @@ from manager.state.member_groups import groups_of_app
 from manager.state.node_fit.filters import Demand
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.view import View, is_shutting_down
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
 from shoal.model.apps.placement import NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import app_of
 from shoal.model.host_paths import is_spread

@@ -15,9 +15,9 @@ from manager.state.writer_handover import has_started
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
-from shoal.model.dockerenv import AppDockerenv
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import IdSource
+from shoal.model.services.dockerenv import AppDockerenv
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import local_volumes
 

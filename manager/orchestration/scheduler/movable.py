@@ -20,8 +20,8 @@ from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_rebalanced, mounts_in, moves_start_first
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.rollouts import AppRollout
+from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.sidecars import is_sidecar
 from shoal.model.stored_causes import Why

@@ -8,7 +8,7 @@ from manager.state.start_failures import AVOIDED_FOR, start_error
 from manager.state.view import View
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Task
-from shoal.model.rebalancing import Move, TaskMoves
+from shoal.model.services.rebalancing import Move, TaskMoves
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import StoredCause, Why, ended_with_host
 

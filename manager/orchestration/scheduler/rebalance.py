@@ -32,7 +32,7 @@ from manager.state.view import View, is_shutting_down
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.rebalancing import Move, TaskMoves
+from shoal.model.services.rebalancing import Move, TaskMoves
 from shoal.model.states import Availability, TaskState
 
 STABLE_FOR = timedelta(seconds=30)

@@ -40,7 +40,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, Task, TaskStatus
-from shoal.model.resources import claim_generic
+from shoal.model.services.resources import claim_generic
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import StoredCause, Why, ended_with_host

@@ -32,7 +32,7 @@ from shoal.model.changes import Change, Group, Update
 from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.resources import missing_resource
+from shoal.model.services.resources import missing_resource
 from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
 from shoal.model.spec.task import Resources
 from shoal.model.states import NodeState, TaskState

@@ -13,11 +13,11 @@ from manager.state.member_groups import group_of
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.state.writer_handover import has_started
-from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
-from shoal.model.constraints import first_unmet, label_of, parse_all
+from shoal.model.apps.files.project_binds import bind_path, is_data_image, seed_images
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.services.constraints import first_unmet, label_of, parse_all
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState

@@ -19,11 +19,11 @@ from manager.state.writer_handover import has_started
 from shoal.model import shoal_labels
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
-from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.nodes.plugins import SHARED, reported, short_name
 from shoal.model.objects import Node, Service, Task
-from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import IsShared, is_named_by_node, volumes_of_task

@@ -8,15 +8,15 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
+from shoal.model.services.task_context import context_of
+from shoal.model.services.template import expand
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import StoredCause, Why
-from shoal.model.task_context import context_of
-from shoal.model.template import expand
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore
 
 
 def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:

@@ -24,6 +24,7 @@ from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts
 from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Decision, Group
 from shoal.model.defaults import image_content, is_global, job_schedule, update_rule
@@ -32,7 +33,6 @@ from shoal.model.objects import EPOCH, Service
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import TaskState, UpdateState
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import is_named_by_node
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim

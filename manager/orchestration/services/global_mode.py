@@ -22,11 +22,11 @@ from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, i
 from manager.state.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
 from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.constraints import Constraint, first_unmet
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import IdSource, ServiceID
-from shoal.model.node_platforms import platform_name, platform_of
+from shoal.model.nodes.platforms import platform_name, platform_of
 from shoal.model.objects import Node, Task
+from shoal.model.services.constraints import Constraint, first_unmet
 from shoal.model.states import Availability, NodeState
 
 

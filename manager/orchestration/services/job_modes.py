@@ -21,10 +21,10 @@ from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
 from manager.state.start_failures import is_blamed_on_node
 from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, job_schedule, job_size, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Task
+from shoal.model.services.constraints import first_unmet
 from shoal.model.states import NodeState, TaskState
 
 TasksBySlot = dict[SlotKey, list[Task]]

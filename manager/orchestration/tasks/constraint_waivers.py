@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from manager.state.keyed_changes import edit
 from manager.state.view import View
-from shoal.model.backup import ConstraintWaivers
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.constraints import Constraint, matches, parse_all
+from shoal.model.cluster_backups import ConstraintWaivers
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
+from shoal.model.services.constraints import Constraint, matches, parse_all
 from shoal.model.spec.service import ServiceSpec
 
 _SET_BY_MANAGERS = ("node.role", "node.labels.")

@@ -1,11 +1,11 @@
 """Tells on which nodes a global service runs. Pure."""
 
 from manager.state.view import View, is_shutting_down
-from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.node_platforms import platform_of, supports
+from shoal.model.nodes.platforms import platform_of, supports
 from shoal.model.objects import Node
+from shoal.model.services.constraints import Constraint, first_unmet, parse_all
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
 

@@ -12,11 +12,11 @@ from manager.orchestration.tasks import constraint_waivers
 from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
 from manager.state.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
 from manager.state.view import View, creation_order
-from shoal.model.constraints import without_constraints
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.services.constraints import without_constraints
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import Availability, NodeState, TaskState

@@ -1,8 +1,8 @@
 """Recognizes services that wait for the data of a failed restore. Pure."""
 
 from manager.state.view import View
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.objects import Service
-from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 

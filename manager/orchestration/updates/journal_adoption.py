@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.orchestration.updates.spec_outcomes import shown_outcome
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, SpecEntry, Writer
-from shoal.model.apps.ledger import FAILED, AppLedger, Attempt
 from shoal.model.apps.scale import is_same_spec, spec_digest
+from shoal.model.apps.spec_journal import Outcome, SpecEntry, Writer
+from shoal.model.apps.version_ledger import FAILED, AppLedger, Attempt
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of
 from shoal.model.objects import EPOCH, Service
 from shoal.model.rollouts import AppRollout

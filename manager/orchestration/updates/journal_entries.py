@@ -15,7 +15,8 @@ from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.codec import encode
-from shoal.model.apps.journal import (
+from shoal.model.apps.scale import is_same_spec, spec_digest
+from shoal.model.apps.spec_journal import (
     Outcome,
     SpecEntry,
     SpecJournal,
@@ -23,7 +24,6 @@ from shoal.model.apps.journal import (
     journal_app,
     journal_key,
 )
-from shoal.model.apps.scale import is_same_spec, spec_digest
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
 from shoal.model.ids import IdSource, ServiceID

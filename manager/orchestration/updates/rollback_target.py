@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from manager.orchestration.tasks.slots import compare_specs, has_same_tasks
 from manager.orchestration.updates.journal_entries import entries_of, last_outcome, working_spec
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome
 from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.defaults import mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec

@@ -13,7 +13,7 @@ from operator import itemgetter
 from manager.orchestration.updates.journal_entries import entries_of, newest_version, spec_of
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, SpecEntry, Writer, journal_app
+from shoal.model.apps.spec_journal import Outcome, SpecEntry, Writer, journal_app
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.apps.versions import EDIT, AppVersion, VersionState
 from shoal.model.changes import NOTHING, Change, Decision, Group

@@ -55,10 +55,10 @@ from manager.state.serving import is_deployed_app, is_on_down_node, kept_predece
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
-from shoal.model.constraints import first_unmet
 from shoal.model.defaults import is_job
 from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
+from shoal.model.services.constraints import first_unmet
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, TaskState, UpdateState

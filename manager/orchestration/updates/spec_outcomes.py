@@ -14,7 +14,7 @@ from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.early_exits import counted_exits
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
-from shoal.model.apps.journal import Outcome
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec

@@ -9,8 +9,8 @@ from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.capabilities import Capability
-from shoal.model.dockerenv import AppDockerenv, Default, ServiceDockerenv
 from shoal.model.objects import Service
+from shoal.model.services.dockerenv import AppDockerenv, Default, ServiceDockerenv
 
 
 def default_of(view: View, service: Service | None) -> Default:

@@ -7,14 +7,14 @@ manager needs to know of its exit: for a rollback, a count of attempts, a sideca
 from manager.state.lifecycle.app_facts import AppFacts
 from manager.state.sidecars import shares_namespaces
 from manager.state.view import View
-from shoal.model.apps.journal import Outcome, SpecJournal, journal_key
 from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.scale import spec_digest
+from shoal.model.apps.spec_journal import Outcome, SpecJournal, journal_key
 from shoal.model.assignment import LocalRestarts
 from shoal.model.defaults import is_job, mounts_in, restart_rule
 from shoal.model.ingress.traefik_source import is_proxy
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.objects import Task
-from shoal.model.plugins import is_volume_plugin
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import RestartCondition
 from shoal.model.volumes.local_volumes import is_network_filesystem, volumes_of_task

@@ -12,16 +12,16 @@ from manager.state.capabilities import has_capability
 from manager.state.member_groups import group_of
 from manager.state.sidecars import why_owner_is_gone
 from manager.state.view import View
-from shoal.model.apps.journal import SpecJournal, Writer, journal_key
-from shoal.model.apps.member_groups import certain_members
+from shoal.model.apps.members.groups import certain_members
 from shoal.model.apps.one_shot import ServiceUptime, may_run_once
 from shoal.model.apps.scale import spec_digest
+from shoal.model.apps.spec_journal import SpecJournal, Writer, journal_key
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.capabilities import Capability
 from shoal.model.defaults import endpoint_of
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service, Task
-from shoal.model.restore_checks import RestoreCheck
 from shoal.model.run_options import address_ports
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.service import ServiceSpec

@@ -2,8 +2,8 @@
 
 from manager.state.view import View, is_shutting_down
 from shoal.model.ids import NodeID
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Node
-from shoal.model.restarts import NodeRestart
 from shoal.model.states import Availability, NodeState
 
 

@@ -13,7 +13,7 @@ from manager.state.member_groups import group_of
 from manager.state.serving import is_on_down_node, is_unhealthy
 from manager.state.view import View
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job, restart_rule
 from shoal.model.objects import Task

@@ -15,7 +15,7 @@ from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.state.serving import gets_requests, is_down, is_on_down_node
 from manager.state.view import View, creation_order, is_shutting_down
-from shoal.model.apps.member_label import NO_GROUP, declared_group
+from shoal.model.apps.members.label import NO_GROUP, declared_group
 from shoal.model.defaults import is_global, is_job, replicas_of, update_rule
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task

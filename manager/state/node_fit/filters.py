@@ -12,15 +12,22 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from manager.state.node_fit.nodeinfo import Load
-from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.logs.options import is_log_plugin
-from shoal.model.node_platforms import platform_name, platform_of, supports
+from shoal.model.nodes.platforms import platform_name, platform_of, supports
+from shoal.model.nodes.plugins import (
+    LOG,
+    PROBLEM,
+    VOLUME,
+    is_volume_plugin,
+    reported,
+    short_name,
+)
 from shoal.model.objects import Node
-from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
-from shoal.model.resources import missing_resource, reservations_of
+from shoal.model.services.constraints import Constraint, first_unmet, parse_all
+from shoal.model.services.resources import missing_resource, reservations_of
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState

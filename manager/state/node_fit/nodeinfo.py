@@ -14,7 +14,11 @@ from manager.state.view import View, is_shutting_down
 from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, NodeDescription, Task
-from shoal.model.resources import FreeResources, free_generic_resources, reservations_of
+from shoal.model.services.resources import (
+    FreeResources,
+    free_generic_resources,
+    reservations_of,
+)
 from shoal.model.spec.task import GenericResource, Resources
 
 _NO_DESCRIPTION = NodeDescription()

@@ -27,7 +27,7 @@ from scripts.benchmarks.comparison import SHOAL, SWARM, Others, by_host, compare
 from scripts.benchmarks.docker_engine import SwarmHost
 from scripts.benchmarks.host import MEGABYTE, Host, wait_until
 from scripts.benchmarks.processor_time import processor_seconds
-from shoal.model.api.shoal_routes import LOG_SEARCH
+from shoal.model.api.routes.shoal_routes import LOG_SEARCH
 
 IMAGE = "demo/sleep:1"
 MAX_SIZE = 20 << 20  # Shoal's default

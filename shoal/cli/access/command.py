@@ -18,7 +18,12 @@ from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access import api
-from shoal.model.api.shoal_routes import ACCESS_STATUS, USER_ADD, USER_REMOVE, USER_UPDATE
+from shoal.model.api.routes.shoal_routes import (
+    ACCESS_STATUS,
+    USER_ADD,
+    USER_REMOVE,
+    USER_UPDATE,
+)
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 

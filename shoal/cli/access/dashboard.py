@@ -17,7 +17,11 @@ from shoal.cli.client.follower import write_rest
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.model.access import api
-from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
+from shoal.model.api.routes.shoal_routes import (
+    DASHBOARD_DISABLE,
+    DASHBOARD_ENABLE,
+    DASHBOARD_TUNNEL,
+)
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _NONE = "none"

@@ -7,7 +7,7 @@ from yarl import URL
 from shoal.cli.client.api import Client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.model.access import api
-from shoal.model.api.shoal_routes import ACCESS_STATUS, OIDC_CONFIGURE, OIDC_REMOVE
+from shoal.model.api.routes.shoal_routes import ACCESS_STATUS, OIDC_CONFIGURE, OIDC_REMOVE
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 

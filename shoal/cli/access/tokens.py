@@ -12,7 +12,7 @@ from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.model.access.api import Role
 from shoal.model.access.token_format import TOKEN_VARIABLE
-from shoal.model.api.shoal_routes import TOKEN_CREATE, TOKEN_LIST, TOKEN_REMOVE
+from shoal.model.api.routes.shoal_routes import TOKEN_CREATE, TOKEN_LIST, TOKEN_REMOVE
 from shoal.model.api.tokens import CreatedToken, TokenRequest, TokenStatus
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.git.reviews import review_scope

@@ -19,7 +19,7 @@ from shoal.model.api.alerts import (
     channel_kind,
 )
 from shoal.model.api.problems import Problem, is_alerted
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     ALERT_SETTINGS,
     ALERT_STATUS,
     CHANNEL_REMOVE,

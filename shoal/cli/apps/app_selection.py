@@ -6,8 +6,8 @@ import re
 from pathlib import Path
 
 from shoal.cli.client.api import Client
-from shoal.model.api.apps import AppStatus
-from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import InvalidArgument
 
 APP_VARIABLE = "SHOAL_APP"

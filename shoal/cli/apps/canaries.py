@@ -6,9 +6,9 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
-from shoal.model.api.apps import ServiceStatus
-from shoal.model.api.canaries import CanaryStatus
-from shoal.model.api.shoal_routes import CANARY_LIST
+from shoal.model.api.apps.canaries import CanaryStatus
+from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.routes.shoal_routes import CANARY_LIST
 from shoal.model.canary.records import CanaryMode, CanaryPhase, RequestCounts
 from shoal.model.errors import FailedPrecondition
 

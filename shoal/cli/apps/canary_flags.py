@@ -2,7 +2,7 @@
 
 import argparse
 
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.canary.settings import parse_share
 
 

@@ -3,12 +3,12 @@
 from collections.abc import Iterable
 from itertools import filterfalse
 
-from shoal.cli.apps.display import say
 from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_plan
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import warn
 from shoal.common.error_text import printable
-from shoal.model.api.apps import Plan
+from shoal.model.api.apps.deploys import Plan
 from shoal.model.apps.warnings import is_warning
 
 

@@ -9,8 +9,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
-from shoal.model.api.apps import HistoryEntry
-from shoal.model.api.shoal_routes import APP_HISTORY
+from shoal.model.api.apps.deploys import HistoryEntry
+from shoal.model.api.routes.shoal_routes import APP_HISTORY
 from shoal.model.apps.records import Commit
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.formats.wording import ago, utc_text

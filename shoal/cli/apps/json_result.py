@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.engine_http.error_statuses import class_of
-from shoal.model.api.apps import AppStatus, Plan, ServiceFailure, Verdict
-from shoal.model.api.canaries import CanaryStatus
+from shoal.model.api.apps.canaries import CanaryStatus
+from shoal.model.api.apps.deploys import AppStatus, Plan, ServiceFailure, Verdict
 from shoal.model.errors import ClusterError, Internal, code_of
 from shoal.model.formats.json_names import docker_name
 

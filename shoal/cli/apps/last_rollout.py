@@ -4,8 +4,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.rollouts import RolloutStatus
-from shoal.model.api.shoal_routes import APP_ROLLOUT
+from shoal.model.api.apps.rollouts import RolloutStatus
+from shoal.model.api.routes.shoal_routes import APP_ROLLOUT
 from shoal.model.formats.wording import ago
 
 

@@ -10,9 +10,9 @@ from shoal.cli.apps.targets import find_target, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands, add_command, set_action
-from shoal.model.api.app_lifecycle import LifecycleRequest
-from shoal.model.api.route import Route
-from shoal.model.api.shoal_routes import APP_RESTART, APP_START, APP_STOP
+from shoal.model.api.apps.lifecycle import LifecycleRequest
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.shoal_routes import APP_RESTART, APP_START, APP_STOP
 from shoal.model.errors import InvalidArgument
 
 _COMMANDS = (

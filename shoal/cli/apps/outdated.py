@@ -10,14 +10,14 @@ from shoal.cli.client.waiting import reminding
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
-from shoal.model.api.outdated import (
+from shoal.model.api.apps.outdated import (
     CheckRequest,
     ImageState,
     ImageStatus,
     OutdatedReport,
     counts_text,
 )
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument, PermissionDenied
 
 

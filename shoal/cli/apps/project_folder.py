@@ -13,8 +13,8 @@ from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.project_name import name_despite_errors
 from shoal.common.compose.file_reader import Files
 from shoal.common.masked_text import masking_errors
-from shoal.model.api.app_settings import SettingsList
-from shoal.model.api.shoal_routes import SETTINGS_REVEAL
+from shoal.model.api.apps.settings import SettingsList
+from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.errors import InvalidArgument, causes_of
 from shoal.model.formats.wording import first_names
 

@@ -19,8 +19,8 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps import AppStatus, ServiceStatus
-from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.autoscaling.records import KEPT_CHANGES
 from shoal.model.formats.wording import ago, utc_text
 

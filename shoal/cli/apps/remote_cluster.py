@@ -3,9 +3,9 @@
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.model.api.apps import AppStatus, ServiceStatus
-from shoal.model.api.probes import Probe
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.probes import Probe
+from shoal.model.api.routes.shoal_routes import (
     APP_MARK_FAILED,
     CERTIFICATE_LIST,
     INGRESS_ENABLE,

@@ -11,8 +11,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
-from shoal.model.api.apps import AppRemoval
-from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
+from shoal.model.api.apps.deploys import AppRemoval
+from shoal.model.api.routes.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import counted
 

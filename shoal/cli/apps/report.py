@@ -9,18 +9,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
-from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_services
-from shoal.cli.apps.log_reader import read_log
+from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.apps.targets import Target, app_status, list_replicas
+from shoal.cli.apps.tasks.log_reader import read_log
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
-from shoal.model.api.route import Route
+from shoal.model.api.apps.deploys import AppStatus, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.routes.route import Route
 from shoal.model.apps.warnings import warning_of
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.port_ranges import with_ranges

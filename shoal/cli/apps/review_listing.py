@@ -2,8 +2,8 @@
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
-from shoal.model.api.git_routes import REVIEW_LIST
-from shoal.model.api.review_apps import ReviewStatus
+from shoal.model.api.apps.review_apps import ReviewStatus
+from shoal.model.api.routes.git_routes import REVIEW_LIST
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import utc_text
 

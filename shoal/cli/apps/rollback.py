@@ -12,9 +12,9 @@ from shoal.cli.apps.app_selection import (
     current_app,
     list_apps,
 )
-from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.history import version_number
 from shoal.cli.apps.json_result import add_json_result
+from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
@@ -23,14 +23,18 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import confirm_plan
 from shoal.cli.subcommands import set_action
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     DataRollbackPlan,
     DataRollbackRequest,
     HistoryEntry,
     RollbackRequest,
     Verdict,
 )
-from shoal.model.api.shoal_routes import APP_DATA_ROLLBACK, APP_DATA_ROLLBACK_PLAN, APP_HISTORY
+from shoal.model.api.routes.shoal_routes import (
+    APP_DATA_ROLLBACK,
+    APP_DATA_ROLLBACK_PLAN,
+    APP_HISTORY,
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -11,7 +11,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from shoal.cli.apps.display import Display
+from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
@@ -19,20 +19,15 @@ from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import seconds
 from shoal.common.deploy_checks.verification import needs_check, verify
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     DeployEvent,
     DeployRequest,
     Progress,
     RollbackRequest,
     Verdict,
 )
-from shoal.model.api.route import Route
-from shoal.model.api.shoal_routes import (
-    APP_DEPLOY,
-    APP_RESTART,
-    APP_ROLLBACK,
-    APP_STOP,
-)
+from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.shoal_routes import APP_DEPLOY, APP_RESTART, APP_ROLLBACK, APP_STOP
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.apps.warnings import is_warning
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable

@@ -8,8 +8,8 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import set_action
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.shoal_routes import APP_SCALE
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.routes.shoal_routes import APP_SCALE
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer_in_range
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps import ServiceStatus
+from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.formats.wording import ago
 
 

@@ -15,10 +15,10 @@ from shoal.cli.client.host_info import swarm_state
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
-from shoal.model.api.apps import AppStatus
+from shoal.model.api.apps.deploys import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import NO_QUORUM, ON_ONE_NODE, Problem, ProblemKind, Severity
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     API_VERSIONS,
     APP_LIST,
     APP_ROLLOUT,

@@ -2,8 +2,8 @@
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
-from shoal.model.api.app_settings import SettingsList
-from shoal.model.api.route import Route
+from shoal.model.api.apps.settings import SettingsList
+from shoal.model.api.routes.route import Route
 
 
 async def stored_settings(client: Client, route: Route, app: str) -> SettingsList | None:

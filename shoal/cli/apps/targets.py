@@ -21,8 +21,8 @@ from shoal.cli.apps.app_selection import (
     selected_app,
 )
 from shoal.cli.client.api import Client, Query
-from shoal.model.api.apps import AppStatus, ServiceStatus
-from shoal.model.api.shoal_routes import APP_INSPECT
+from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.routes.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key, service_name
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON

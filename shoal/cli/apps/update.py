@@ -2,10 +2,10 @@
 
 import argparse
 
-from shoal.cli.apps.display import say
 from shoal.cli.apps.dry_run import report_plan
 from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.lifecycle import add_targets_argument, selected_services
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
@@ -13,8 +13,8 @@ from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
-from shoal.model.api.apps import Plan, UpdateRequest
-from shoal.model.api.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
+from shoal.model.api.apps.deploys import Plan, UpdateRequest
+from shoal.model.api.routes.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -8,8 +8,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
 from shoal.common.error_text import printable
-from shoal.model.api.shoal_routes import AUDIT_LOG, HOST_AUDIT_LOG, TIMELINE
-from shoal.model.audit import KEPT_ENTRIES, Entries, Entry, Selection
+from shoal.model.access.audit import KEPT_ENTRIES, Entries, Entry, Selection
+from shoal.model.api.routes.shoal_routes import AUDIT_LOG, HOST_AUDIT_LOG, TIMELINE
 from shoal.model.errors import NotFound, Unavailable
 
 

@@ -9,9 +9,9 @@ from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_clus
 from shoal.cli.client.selection import readable_clusters
 from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.error_text import printable
-from shoal.model.api.git_routes import SOURCE_LIST
-from shoal.model.api.git_sources import SourceStatus
-from shoal.model.api.shoal_routes import INGRESS_STATUS, TOKEN_LIST
+from shoal.model.api.apps.git_sources import SourceStatus
+from shoal.model.api.routes.git_routes import SOURCE_LIST
+from shoal.model.api.routes.shoal_routes import INGRESS_STATUS, TOKEN_LIST
 from shoal.model.api.tokens import TokenStatus
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names

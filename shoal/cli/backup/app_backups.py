@@ -24,7 +24,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     APP_BACKUP_CREATE,
     APP_BACKUP_LIST,
     APP_BACKUP_SEARCH,

@@ -23,7 +23,7 @@ from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     APP_RESTORE,
     APP_RESTORE_CANCEL,
     APP_RESTORE_PLAN,

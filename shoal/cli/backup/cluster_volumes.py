@@ -28,7 +28,7 @@ from shoal.model.api.replicated_volumes import (
     ReplicatedVolumeStatus,
     VolumeState,
 )
-from shoal.model.api.shoal_routes import INVENTORY, VOLUME_REMOVE
+from shoal.model.api.routes.shoal_routes import INVENTORY, VOLUME_REMOVE
 from shoal.model.apps.names import service_name
 from shoal.model.errors import (
     FailedPrecondition,

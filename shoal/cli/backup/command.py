@@ -24,16 +24,16 @@ from shoal.cli.client.waiting import reminding
 from shoal.cli.help.spellings import other_names
 from shoal.cli.subcommands import add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json
-from shoal.model.api.schedule_changes import DEFAULT_KEEP
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     BACKUP_CREATE,
     BACKUP_RUN,
     BACKUP_STATUS,
     BACKUP_VERIFY,
 )
+from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.api.volume_backups import VolumeBackupStatus
-from shoal.model.backup import BackupStatus, Credentials, Verification
-from shoal.model.backup_passphrases import REVOKE_FLAG
+from shoal.model.backups.passphrases import REVOKE_FLAG
+from shoal.model.cluster_backups import BackupStatus, Credentials, Verification
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _COMMANDS = {

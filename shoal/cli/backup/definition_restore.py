@@ -7,7 +7,7 @@ from shlex import join
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.backup.app_backups import named_app
@@ -20,13 +20,13 @@ from shoal.cli.backup.restore_progress import (
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
-from shoal.model.api.apps import Verdict
+from shoal.model.api.apps.deploys import Verdict
 from shoal.model.api.definition_restore import (
     DefinitionDeploy,
     DefinitionRestorePlan,
     DefinitionRestoreRequest,
 )
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     DEFINITION_RESTORE_DEPLOY,
     DEFINITION_RESTORE_FOLLOW,
     DEFINITION_RESTORE_PLAN,

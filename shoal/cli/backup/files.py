@@ -16,7 +16,7 @@ from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 PASSPHRASE = "SHOAL_BACKUP_PASSPHRASE"  # noqa: S105 - the name of a variable

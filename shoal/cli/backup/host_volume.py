@@ -8,7 +8,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from shoal.cli.apps.exec import run_in_container
+from shoal.cli.apps.tasks.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import HostInfo
@@ -16,7 +16,7 @@ from shoal.cli.confirmation import confirm_deletion
 from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     HOLD_CREATE,
     HOLD_FINISH,
     HOLD_RELEASE,

@@ -1,7 +1,7 @@
 """Shows whether the scheduled backups have the images that no registry has."""
 
 from shoal.common.error_text import printable
-from shoal.model.backup import ImageBackupStatus
+from shoal.model.cluster_backups import ImageBackupStatus
 from shoal.model.errors import FailedPrecondition
 
 

@@ -17,7 +17,7 @@ from shoal.common.backup import s3
 from shoal.common.backup.file_names import PREFIX, parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, counted, utc_text
 

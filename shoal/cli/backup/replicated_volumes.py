@@ -20,7 +20,6 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
 from shoal.model.api.replicated_volumes import (
     MoveRequest,
     PromoteRequest,
@@ -29,7 +28,8 @@ from shoal.model.api.replicated_volumes import (
     VolumeChange,
     VolumeState,
 )
-from shoal.model.api.route import Route
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import Route
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 

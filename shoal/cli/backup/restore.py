@@ -20,11 +20,11 @@ from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.common.backup import s3
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshHostOptions
-from shoal.model.api.shoal_routes import BACKUP_RESTORE
-from shoal.model.backup import Contents, RestoreReport
+from shoal.model.api.routes.shoal_routes import BACKUP_RESTORE
+from shoal.model.backups.recreation import Origin
+from shoal.model.cluster_backups import Contents, RestoreReport
 from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import DEFAULT_MESH_PORT, MeshTopology
-from shoal.model.recreation import Origin
 from shoal.model.validate.mesh import canonical_options
 
 _HEADER_BYTES = 1 << 20

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.remote_host import open_hosts
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Sequence
 from datetime import datetime
 
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import print_failure
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
@@ -12,8 +12,8 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.client.waiting import answer_within
 from shoal.cli.confirmation import confirm_plan
 from shoal.common.error_text import printable
-from shoal.model.api.apps import Verdict
-from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
+from shoal.model.api.apps.deploys import Verdict
+from shoal.model.api.routes.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
     RestoreState,
     RestoreStatus,

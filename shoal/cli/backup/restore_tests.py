@@ -9,7 +9,7 @@ from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.cli.subcommands import Subcommands, set_action
 from shoal.common.error_text import printable
-from shoal.model.api.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
+from shoal.model.api.routes.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
 from shoal.model.api.volume_backups import (
     BackupState,
     RestoreTest,

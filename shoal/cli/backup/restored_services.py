@@ -4,13 +4,13 @@ from collections.abc import Iterable
 from contextlib import aclosing
 from functools import partial
 
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import print_failure
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
-from shoal.model.api.apps import DeployEvent, Verdict
-from shoal.model.api.shoal_routes import SERVICE_VERIFY
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
+from shoal.model.api.routes.shoal_routes import SERVICE_VERIFY
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 

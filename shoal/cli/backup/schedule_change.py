@@ -12,21 +12,16 @@ from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
 from shoal.cli.confirmation import confirm, confirm_deletion, has_terminal
 from shoal.common.error_text import printable
-from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     BACKUP_REVOKE_PASSPHRASES,
     BACKUP_SCHEDULE,
     BACKUP_SCHEDULE_CHANGE,
     BACKUP_STATUS,
     BACKUP_UNSCHEDULE,
 )
-from shoal.model.backup import (
-    BackupStatus,
-    Credentials,
-    ScheduleRequest,
-    ScheduleSpec,
-)
-from shoal.model.backup_passphrases import REVOKE_FLAG
+from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
+from shoal.model.backups.passphrases import REVOKE_FLAG
+from shoal.model.cluster_backups import BackupStatus, Credentials, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import ClusterError, FailedPrecondition
 
 

@@ -28,7 +28,7 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.common.backup.encryption import encrypt
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     HOLD_COPY,
     HOLD_CREATE,
     VOLUME_BACKUP,
@@ -37,8 +37,8 @@ from shoal.model.api.shoal_routes import (
     VOLUME_USE,
 )
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.dockerenv import restore_warnings, users_in
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.services.dockerenv import restore_warnings, users_in
 
 _COMMON_FLAGS = (
     ("--node", "node", "NODE", "the volume's node (default: the node that has it)"),

@@ -16,7 +16,7 @@ from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.model.api.repositories import Retention, check_retention
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
     VOLUME_BACKUPS_SELECT,
     VOLUME_BACKUPS_STATUS,

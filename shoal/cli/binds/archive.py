@@ -10,7 +10,7 @@ from collections.abc import Generator, Sequence
 from msgspec import Struct
 
 from shoal.cli.binds.entries import Entry, Source, entry_of
-from shoal.model.apps.project_binds import CONTAINER_USER, CONTENT_ROOT
+from shoal.model.apps.files.project_binds import CONTAINER_USER, CONTENT_ROOT
 
 _CHUNK = 1 << 20
 _OPEN_IN_PLACE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK

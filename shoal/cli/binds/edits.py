@@ -15,8 +15,8 @@ from heapq import nsmallest
 from msgspec import Struct
 
 from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
-from shoal.model.apps.project_binds import BindRoot
-from shoal.model.apps.sent_files import (
+from shoal.model.apps.files.project_binds import BindRoot
+from shoal.model.apps.files.sent_files import (
     SMALL_FILE_BYTES,
     SNIFFED_BYTES,
     EditReport,

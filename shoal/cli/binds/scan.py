@@ -15,7 +15,7 @@ from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
 from shoal.cli.binds.git import has_history, is_env_file, tracked_files
 from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.relative_binds import leaves_project, real_source
-from shoal.model.apps.project_binds import (
+from shoal.model.apps.files.project_binds import (
     MAX_CONTENT_BYTES,
     MAX_KEPT_UNTRACKED_BYTES,
     BindRoot,

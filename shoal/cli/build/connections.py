@@ -18,7 +18,7 @@ from shoal.cli.client.relay import CHUNK
 from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.unix_connections import open_unix_streams
-from shoal.model.build_protocol import DIFF_COPY_BATCHES
+from shoal.model.dockerfile.build_protocol import DIFF_COPY_BATCHES
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _OPTIONS = (

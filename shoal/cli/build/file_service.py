@@ -15,7 +15,7 @@ from typing_extensions import override
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.solve_request import CONTEXT
-from shoal.model.build_protocol import CAPABILITY, CHANGE_ID, LIST_ROWS, ListedFile
+from shoal.model.dockerfile.build_protocol import CAPABILITY, CHANGE_ID, LIST_ROWS, ListedFile
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats import go_file_mode
 

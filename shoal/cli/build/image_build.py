@@ -32,7 +32,7 @@ from shoal.cli.client.command import socket_directory
 from shoal.cli.compose.project import Project
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.model.build_protocol import BUILD_GROUP
+from shoal.model.dockerfile.build_protocol import BUILD_GROUP
 from shoal.model.errors import CODE_METADATA, ClusterError, ErrorCode
 from shoal.model.released_errors import released_code
 

@@ -37,8 +37,8 @@ from shoal.cli.client.ssh_dialer import ssh_dialer
 from shoal.cli.client.version_check import check_version
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import INFO
-from shoal.model.api.shoal_routes import API_VERSIONS
+from shoal.model.api.routes.docker_routes import INFO
+from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.errors import ErrorCode, FailedPrecondition, Unavailable
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name

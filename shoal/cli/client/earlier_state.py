@@ -3,7 +3,7 @@
 from shoal.cli.client.api import Client
 from shoal.cli.client.host_info import SwarmState
 from shoal.model.api.problems import EARLIER_STATE, Problem
-from shoal.model.api.shoal_routes import PROBLEMS
+from shoal.model.api.routes.shoal_routes import PROBLEMS
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.stored_causes import Why, parse_cause
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import answer_within
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import INFO
+from shoal.model.api.routes.docker_routes import INFO
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import RemoteManager
 

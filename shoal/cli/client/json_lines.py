@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import msgspec
 
-from shoal.model.api.apps import KEEP_ALIVE_SECONDS
+from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 
 T = TypeVar("T")
 _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS

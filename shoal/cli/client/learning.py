@@ -16,8 +16,8 @@ from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.cli.client.host_info import SwarmState
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
-from shoal.model.api.docker_routes import NODE_LIST
-from shoal.model.api.shoal_routes import MESH_TOPOLOGY
+from shoal.model.api.routes.docker_routes import NODE_LIST
+from shoal.model.api.routes.shoal_routes import MESH_TOPOLOGY
 from shoal.model.errors import ClusterError
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.formats.json_names import SwarmJSON
@@ -80,7 +80,7 @@ def _stamp(state: SwarmState) -> str:
 async def _addresses(client: Client, nodes: Sequence[_Node]) -> dict[str, str]:
     """Work out the nodes' addresses, which a manager before 0.4 does not tell."""
     from shoal.model.mesh import MeshTopology
-    from shoal.model.public_addresses import contact_address, public_addresses
+    from shoal.model.nodes.public_addresses import contact_address, public_addresses
 
     if (mesh := await get_if_served(client, MESH_TOPOLOGY.path(), MeshTopology)) is None:
         return {node.id: node.status.addr for node in nodes}

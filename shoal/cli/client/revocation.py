@@ -4,7 +4,7 @@ import asyncio
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import Endpoint, TlsEndpoint, TokenEndpoint
-from shoal.model.api.shoal_routes import API_VERSIONS
+from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.errors import ClusterError, Unauthenticated, Unavailable
 
 _ANSWER_SECONDS = 5

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.model.api.shoal_routes import UPGRADE_FINISH, UPGRADE_STATUS
+from shoal.model.api.routes.shoal_routes import UPGRADE_FINISH, UPGRADE_STATUS
 from shoal.model.errors import Unavailable
 from shoal.model.releases import UpgradeStatus
 

@@ -15,7 +15,7 @@ from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
 from shoal.common.error_text import printable
 from shoal.model.access.token_format import TOKEN_VARIABLE, Token
-from shoal.model.api.shoal_routes import APP_LIST
+from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import ClusterError, InvalidArgument, Unauthenticated, Unavailable
 
 _ANSWER_SECONDS = 30

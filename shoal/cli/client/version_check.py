@@ -6,8 +6,8 @@ from shoal import __version__
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import answer_within
-from shoal.model.api.apps import API_VERSION, ApiVersions
-from shoal.model.api.shoal_routes import API_VERSIONS
+from shoal.model.api.apps.deploys import API_VERSION, ApiVersions
+from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.releases import series

@@ -17,16 +17,16 @@ from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
 from shoal.cli.cluster import forming, from_backup, layout
-from shoal.cli.cluster.architectures import architecture_warnings
-from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
+from shoal.cli.cluster.installation.architectures import architecture_warnings
+from shoal.cli.cluster.installation.checks import check_hosts, same_machines
+from shoal.cli.cluster.installation.udp_probe import Probed, probe_udp
 from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.recreation import RecreatedApps
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
-from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition

@@ -17,16 +17,16 @@ from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
 from shoal.cli.cluster import forming
-from shoal.cli.cluster.checks import Applicant, Objection, objections_of
-from shoal.cli.cluster.host_facts import HostFacts, read_facts
 from shoal.cli.cluster.host_options import with_ssh_address
-from shoal.cli.cluster.installation import install_hosts
+from shoal.cli.cluster.installation.checks import Applicant, Objection, objections_of
+from shoal.cli.cluster.installation.host_facts import HostFacts, read_facts
+from shoal.cli.cluster.installation.installer import install_hosts
 from shoal.cli.cluster.nodes import inspect_node, list_nodes, wait_for_role
 from shoal.cli.cluster.progress import HostProgress, open_progress
 from shoal.cli.doctor.self_test import run_self_test
 from shoal.common.error_text import printable
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.stored_causes import COPIES, Why, parse_cause
 

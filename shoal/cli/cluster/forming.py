@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.cluster.nodes import set_role
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology

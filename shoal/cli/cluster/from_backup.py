@@ -17,14 +17,15 @@ from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
-from shoal.cli.cluster.checks import Objection
 from shoal.cli.cluster.enrollment import Recruit
+from shoal.cli.cluster.installation.checks import Objection
 from shoal.common.backup import s3
 from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.api.shoal_routes import RECREATE, RECREATION_STATUS
+from shoal.model.api.routes.shoal_routes import RECREATE, RECREATION_STATUS
 from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backups.recreation import Origin, RecreationStatus
 from shoal.model.errors import (
     ErrorCode,
     FailedPrecondition,
@@ -32,7 +33,6 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
-from shoal.model.recreation import Origin, RecreationStatus
 
 _REPOSITORIES = ("volumes/", "apps/")
 _FLAGS = ("at", "cluster_id", "take_over", "host_dir", "s3_endpoint", "s3_region", "s3_ca")

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from shoal.cli.client.endpoint import ssh_endpoint
-from shoal.cli.cluster.checks import CHECKS
-from shoal.cli.cluster.installation import add_package_arguments
+from shoal.cli.cluster.installation.checks import CHECKS
+from shoal.cli.cluster.installation.installer import add_package_arguments
 from shoal.cli.cluster.progress import add_progress_argument
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import InvalidArgument

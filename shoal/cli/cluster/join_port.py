@@ -4,8 +4,8 @@ import argparse
 
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import JoinPort
+from shoal.model.api.routes import shoal_routes
 from shoal.model.mesh import MeshTopology
 
 _OPEN = (

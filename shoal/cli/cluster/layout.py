@@ -4,12 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import NamedTuple
 
-from shoal.cli.cluster.checks import Objection
+from shoal.cli.cluster.installation.checks import Objection
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.formats.wording import counted
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 Senders = Mapping[str, set[str]]
 """For each host, in the user's order, the hosts whose UDP packets it receives."""

@@ -10,13 +10,13 @@ from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import Swarm
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import SWARM_INSPECT
 from shoal.model.api.log_driver import LogDriverStatus
-from shoal.model.api.shoal_routes import LOG_DRIVER_STATUS
+from shoal.model.api.routes.docker_routes import SWARM_INSPECT
+from shoal.model.api.routes.shoal_routes import LOG_DRIVER_STATUS
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import DRIVERS, is_log_plugin, logging_fault
-from shoal.model.plugins import LOG
+from shoal.model.nodes.plugins import LOG
 from shoal.model.spec.cluster import ClusterSpec, TaskDefaults
 from shoal.model.spec.task import LogDriver
 

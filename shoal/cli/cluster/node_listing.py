@@ -15,7 +15,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.problems import Problem
-from shoal.model.api.shoal_routes import LIVE_STATE, MESH_STATUS
+from shoal.model.api.routes.shoal_routes import LIVE_STATE, MESH_STATUS
 from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.mesh_health.findings import MeshFinding

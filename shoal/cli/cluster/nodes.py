@@ -7,12 +7,12 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import wait_while
 from shoal.common.error_text import printable
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.packages import ARCHITECTURES
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshTopology
-from shoal.model.plugins import short_name
+from shoal.model.nodes.plugins import short_name
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform
 

@@ -6,7 +6,7 @@ from typing import Any
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.nodes import ObjectVersion
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import SWARM_INSPECT, SWARM_UPDATE
+from shoal.model.api.routes.docker_routes import SWARM_INSPECT, SWARM_UPDATE
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import NAME_LABEL

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Protocol, TypeVar
 
-from shoal.cli.apps.display import Display, open_display
+from shoal.cli.apps.progress.display import Display, open_display
 from shoal.common.aio.concurrent import run_all
-from shoal.model.api.apps import Progress
+from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import ClusterError, FailedPrecondition
 
 _HOSTS_AT_ONCE = 8  # sshd allows 10 sessions on the login to the manager

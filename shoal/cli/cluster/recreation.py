@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 
-from shoal.cli.apps.display import Display
+from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
 from shoal.cli.backup.replicated_volumes import carry_out
@@ -21,15 +21,11 @@ from shoal.cli.confirmation import confirm, has_terminal
 from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import Progress
+from shoal.model.api.apps.deploys import Progress
 from shoal.model.api.replicated_volumes import ReplicateRequest
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_command
-from shoal.model.errors import ClusterError, FailedPrecondition, Internal
-from shoal.model.formats.wording import utc_text
-from shoal.model.ingress.floating_ip import FLOATING_SERVICE
-from shoal.model.ingress.traefik_source import PROXY_SERVICE
-from shoal.model.recreation import (
+from shoal.model.backups.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRequest,
@@ -38,8 +34,12 @@ from shoal.model.recreation import (
     RecreationStatus,
     StartRequest,
 )
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
+from shoal.model.errors import ClusterError, FailedPrecondition, Internal
+from shoal.model.formats.wording import utc_text
+from shoal.model.ingress.floating_ip import FLOATING_SERVICE
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.stored_causes import Why, parse_cause
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _STATUS = "shoal status"
 _APPS_AT_ONCE = 4

@@ -8,9 +8,9 @@ from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
-from shoal.model.api.shoal_routes import TAKE_OVER, TAKE_OVER_STATUS
+from shoal.model.api.routes.shoal_routes import TAKE_OVER, TAKE_OVER_STATUS
+from shoal.model.backups.take_over import TakeOverStatus
 from shoal.model.errors import FailedPrecondition
-from shoal.model.take_over import TakeOverStatus
 
 _RISK = "Take over only if the old cluster is gone for good, or both will do this work."
 

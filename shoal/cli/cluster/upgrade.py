@@ -25,17 +25,17 @@ from shoal.cli.client.saved_clusters import (
 from shoal.cli.client.selection import has_connection_flag, name_cluster
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.client.waiting import answer_within
-from shoal.cli.cluster.checks import system_objections
-from shoal.cli.cluster.host_facts import read_facts
-from shoal.cli.cluster.installation import (
+from shoal.cli.cluster.installation.checks import system_objections
+from shoal.cli.cluster.installation.host_facts import read_facts
+from shoal.cli.cluster.installation.installer import (
     Installer,
     Target,
     add_package_arguments,
     check_not_failed,
 )
+from shoal.cli.cluster.installation.package_source import PackageSource, choose_source
 from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import store_name
-from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.cluster.upgrade_plan import (
     ClusterNode,
@@ -52,7 +52,11 @@ from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.api.packages import HostPackages
-from shoal.model.api.shoal_routes import HOST_PACKAGE_LIST, INGRESS_STATUS, UPGRADE_STATUS
+from shoal.model.api.routes.shoal_routes import (
+    HOST_PACKAGE_LIST,
+    INGRESS_STATUS,
+    UPGRADE_STATUS,
+)
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.releases import Release, UpgradeStatus

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 
 

@@ -11,8 +11,8 @@ from typing import Any
 from shoal.cli.compose.checkout import check_readable, is_confined
 from shoal.cli.compose.local_files import read_file, unreadable
 from shoal.cli.compose.relative_binds import leaves_project, real_source, relative_binds
-from shoal.model.apps.compose_files import stand_in
-from shoal.model.apps.file_modes import LocalMode, is_system_owned
+from shoal.model.apps.files.compose_files import stand_in
+from shoal.model.apps.files.file_modes import LocalMode, is_system_owned
 from shoal.model.compose.key_paths import KeyPath, WrongValue, errors_at
 from shoal.model.errors import InvalidArgument
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
-from shoal.model.apps.project_binds import folder_path
+from shoal.model.apps.files.project_binds import folder_path
 from shoal.model.compose.key_paths import KeyPath
 
 

@@ -17,7 +17,7 @@ from shoal.cli.compose.referenced_files import stand_ins
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_reader import Files
 from shoal.common.compose.without_folder import SpecReader, definitions, spelled_out_secrets
-from shoal.model.apps.compose_files import NOT_KEPT, WrittenProject
+from shoal.model.apps.files.compose_files import NOT_KEPT, WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.compose.interpolation import referenced_names
 from shoal.model.compose.text_changes import ABSENT, with_value

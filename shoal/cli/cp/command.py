@@ -13,9 +13,9 @@ from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import Replica, qualified_service, target_name
-from shoal.cli.apps.terminal import read_input
+from shoal.cli.apps.tasks.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
 from shoal.cli.cp.local_links import local_destination

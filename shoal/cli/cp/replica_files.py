@@ -7,8 +7,8 @@ from itertools import count, islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.apps.live_replicas import awake_replicas, best_replica
 from shoal.cli.apps.targets import Replica, Target, is_serving, service_spec
+from shoal.cli.apps.tasks.live_replicas import awake_replicas, best_replica
 from shoal.cli.client.api import Client
 from shoal.cli.cp.task_files import TaskFiles
 from shoal.cli.cp.volume_files import volume_files

@@ -10,7 +10,7 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.cp.paths import Destination, Kind, Place
-from shoal.model.api.docker_routes import ARCHIVE_GET, CONTAINER_INSPECT
+from shoal.model.api.routes.docker_routes import ARCHIVE_GET, CONTAINER_INSPECT
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
 

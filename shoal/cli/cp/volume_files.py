@@ -7,16 +7,16 @@ from contextlib import aclosing, asynccontextmanager, suppress
 
 from typing_extensions import override
 
-from shoal.cli.apps.run_events import until_created
 from shoal.cli.apps.targets import Replica
+from shoal.cli.apps.tasks.run_events import until_created
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.client.version_check import require_release
 from shoal.cli.cp.task_files import TEMPORARY, TaskFiles
 from shoal.common.aio.concurrent import alongside
-from shoal.model.api.app_lifecycle import CopyRequest, RunEvent
-from shoal.model.api.shoal_routes import APP_COPY
+from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent
+from shoal.model.api.routes.shoal_routes import APP_COPY
 from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,

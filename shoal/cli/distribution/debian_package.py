@@ -19,8 +19,8 @@ from shoal.cli.install.layout import PACKAGE_COMMAND
 from shoal.cli.install.packages import HOST_PACKAGES
 from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
 from shoal.common.host.own_files import ROOT, is_checkout, source_digest
-from shoal.common.host.package_builds import PACKAGE_HOME, WATCH_UNIT
 from shoal.common.host.release_files import REFUSED_STATUS
+from shoal.common.host.service.package_builds import PACKAGE_HOME, WATCH_UNIT
 from shoal.model.api.packages import package_name
 from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, compatible_version
 

@@ -3,7 +3,7 @@
 import sys
 from pathlib import Path
 
-from shoal.common.host.debian_archive import RELEASE, unpack_packages
+from shoal.common.host.programs.debian_archive import RELEASE, unpack_packages
 from shoal.model.errors import FailedPrecondition
 
 ETCD = "3.5"

@@ -6,9 +6,9 @@ import msgspec
 
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
-from shoal.model.api.shoal_routes import BACKUP_STATUS
-from shoal.model.backup import BackupStatus
-from shoal.model.take_over import TAKE_OVER_COMMAND
+from shoal.model.api.routes.shoal_routes import BACKUP_STATUS
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
+from shoal.model.cluster_backups import BackupStatus
 
 
 def backup(host: CheckedHost) -> Iterable[Finding]:

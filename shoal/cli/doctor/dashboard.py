@@ -12,7 +12,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.remote_access import SOON
 from shoal.common.clock import SystemClock
 from shoal.model.access.api import AccessStatus
-from shoal.model.api.shoal_routes import ACCESS_STATUS
+from shoal.model.api.routes.shoal_routes import ACCESS_STATUS
 
 
 def dashboard(host: CheckedHost) -> Iterable[Finding]:

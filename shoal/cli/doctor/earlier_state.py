@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, problem
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import INFO
 from shoal.model.api.problems import EARLIER_STATE
-from shoal.model.api.shoal_routes import PROBLEMS
+from shoal.model.api.routes.docker_routes import INFO
+from shoal.model.api.routes.shoal_routes import PROBLEMS
 from shoal.model.stored_causes import Why, parse_cause
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, warning
 from shoal.cli.doctor.programs import Program, judge
 from shoal.common.host.firewall_rules import accepts, dropping_chains, drops
-from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepalived
+from shoal.common.host.programs.keepalived import STATE_FILE, files_directory, find_keepalived
 from shoal.model.ingress.floating_ip import INSTALL_COMMAND
 
 _KEEPALIVED = Program("keepalived", ("--version",), (2, 2, 7), "keepalived")

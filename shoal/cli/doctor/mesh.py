@@ -15,7 +15,7 @@ from shoal.common.error_text import printable
 from shoal.common.host.mesh_file import load_membership, mesh_device
 from shoal.common.host.ports import PortOwner, is_free, port_owner
 from shoal.model.api.mesh import HostMesh, MeshMembership, MeshStatus
-from shoal.model.api.shoal_routes import MESH_HOST_STATUS, MESH_STATUS
+from shoal.model.api.routes.shoal_routes import MESH_HOST_STATUS, MESH_STATUS
 from shoal.model.errors import FailedPrecondition
 from shoal.model.mesh import DEFAULT_MESH_PORT
 from shoal.model.mesh_health.diagnosis import diagnose_mesh

@@ -9,7 +9,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.firewall_rules import BaseChain, accepts, dropping_chains, drops
 from shoal.common.host.mesh_file import mesh_device
 from shoal.model.formats.addresses import without_prefix
-from shoal.model.public_addresses import public_addresses
+from shoal.model.nodes.public_addresses import public_addresses
 
 _UDP_PORTS = [{"payload": {"protocol": name, "field": "dport"}} for name in ("udp", "th")]
 

@@ -8,7 +8,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.host.config import HostConfig
 from shoal.common.host.firewall_rules import accepts, dropping_chains, firewall_findings
 from shoal.common.host.new_host import is_new_host
-from shoal.model.api.ingress_checks import FirewallFinding
+from shoal.model.api.node_checks.ingress_checks import FirewallFinding
 
 _INSTALL_WIREGUARD = "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD"
 

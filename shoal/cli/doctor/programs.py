@@ -6,8 +6,13 @@ from typing import NamedTuple
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, ok, problem, warning
 from shoal.common.host import oci_runtimes
-from shoal.common.host.etcd_known_bugs import Version, find_version, known_bugs_of, version_text
 from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.programs.etcd_known_bugs import (
+    Version,
+    find_version,
+    known_bugs_of,
+    version_text,
+)
 from shoal.common.host.release_files import load_member_format
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.outbound.credential_helpers import helper_for

@@ -6,7 +6,7 @@ from typing import Any
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.host.firewall_rules import accepts, dropping_chains
 from shoal.common.host.ports import REPLICATION_PORTS
-from shoal.common.host.replication_support import check_requirements
+from shoal.common.host.programs.replication_support import check_requirements
 from shoal.model.errors import FailedPrecondition
 
 

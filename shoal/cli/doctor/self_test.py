@@ -14,7 +14,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.engine_http import blocking_client
 from shoal.common.engine_http.response_parser import ErrorBody
 from shoal.common.error_text import printable
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.api.self_test import SelfTestStep
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON

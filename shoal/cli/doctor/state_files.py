@@ -13,8 +13,8 @@ from shoal.common.host.state_layout import missing_directories, wrong_entries
 from shoal.common.linux.checked_reads import DamagedFile, read_checked, read_json
 from shoal.model.api.host_problems import advice_of
 from shoal.model.api.problems import Severity
-from shoal.model.container_record import BaseRecord, current_line
-from shoal.model.state_records import (
+from shoal.model.nodes.container_record import BaseRecord, current_line
+from shoal.model.nodes.state_records import (
     ANY_ID,
     CONTAINER,
     CONTAINERS,

@@ -11,13 +11,13 @@ from pathlib import Path
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.ports import own_pids
 from shoal.common.clock import monotonic
-from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.log_limit import DEFAULT_SIZE, log_limit
+from shoal.common.host.programs.etcd_metrics import SOCKET_NAME, read_usage
 from shoal.common.linux.disk_space import ADVICE, is_full
 from shoal.model.errors import Unavailable
+from shoal.model.problems.store_usage import STORE_FULL_ADVICE, StoreUsage, store_warning
 from shoal.model.store_health import store_outage
-from shoal.model.store_usage import STORE_FULL_ADVICE, StoreUsage, store_warning
 
 _GIGABYTE = 10**9
 MIN_FREE = 1 * _GIGABYTE

@@ -4,7 +4,7 @@ import argparse
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
@@ -14,8 +14,8 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.domains.listing import print_domains
 from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json
-from shoal.model.api.domains import DomainChange, DomainList
-from shoal.model.api.shoal_routes import DOMAIN_CHANGE, DOMAIN_LIST
+from shoal.model.api.apps.domains import DomainChange, DomainList
+from shoal.model.api.routes.shoal_routes import DOMAIN_CHANGE, DOMAIN_LIST
 from shoal.model.ingress.domain_label import parse_pasted_route
 
 

@@ -1,13 +1,13 @@
 """`shoal dashboard --domain`: serves the dashboard on a domain of its own."""
 
-from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
 from shoal.common.deploy_checks.https import await_certificates
 from shoal.common.deploy_checks.ingress_switch import await_traefik
-from shoal.model.api.domains import DashboardDomainRequest, DnsState, DomainList
-from shoal.model.api.shoal_routes import DASHBOARD_DOMAIN_REMOVE, DASHBOARD_DOMAIN_SET
+from shoal.model.api.apps.domains import DashboardDomainRequest, DnsState, DomainList
+from shoal.model.api.routes.shoal_routes import DASHBOARD_DOMAIN_REMOVE, DASHBOARD_DOMAIN_SET
 
 
 async def set_domain(client: Client, domain: str, email: str) -> None:

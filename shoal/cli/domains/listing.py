@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
-from shoal.model.api.domains import DomainStatus
+from shoal.model.api.apps.domains import DomainStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 
 

@@ -4,8 +4,8 @@ import argparse
 from collections.abc import Callable
 from contextlib import aclosing
 
-from shoal.cli.apps.display import say
-from shoal.cli.apps.display_text import plain_text
+from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.progress.display_text import plain_text
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower, on_interrupt
@@ -13,8 +13,7 @@ from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import confirm_warnings
 from shoal.cli.git.listing import commit_text, poll_error
 from shoal.common.error_text import printable
-from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
-from shoal.model.api.git_sources import (
+from shoal.model.api.apps.git_sources import (
     LIVE,
     BranchState,
     BranchStatus,
@@ -22,6 +21,7 @@ from shoal.model.api.git_sources import (
     SourceStatus,
     SyncRequest,
 )
+from shoal.model.api.routes.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
 from shoal.model.apps.risks import MAX_CONFIRMATIONS
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 

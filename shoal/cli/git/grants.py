@@ -11,10 +11,10 @@ from shoal.cli.secret_input import read_secret
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import REGISTRY_LOGIN
-from shoal.model.api.git_grants import GrantsChange, GrantsStatus
-from shoal.model.api.git_routes import GRANT_CHANGE, GRANT_LIST, SOURCE_STATUS
-from shoal.model.api.git_sources import SourceStatus
+from shoal.model.api.apps.git_grants import GrantsChange, GrantsStatus
+from shoal.model.api.apps.git_sources import SourceStatus
+from shoal.model.api.routes.docker_routes import REGISTRY_LOGIN
+from shoal.model.api.routes.git_routes import GRANT_CHANGE, GRANT_LIST, SOURCE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import Grant, GrantKind, grant_command

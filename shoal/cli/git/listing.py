@@ -5,14 +5,14 @@ import shlex
 from collections.abc import Iterator
 
 from shoal.cli.apps.app_selection import app_flag
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.tables import print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
-from shoal.model.api.git_routes import SOURCE_LIST, SOURCE_STATUS
-from shoal.model.api.git_sources import LIVE, BranchStatus, SourceStatus
+from shoal.model.api.apps.git_sources import LIVE, BranchStatus, SourceStatus
+from shoal.model.api.routes.git_routes import SOURCE_LIST, SOURCE_STATUS
 from shoal.model.apps.records import Commit
 from shoal.model.formats.wording import ago
 from shoal.model.git.forges import login_advice

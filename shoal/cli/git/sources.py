@@ -5,7 +5,7 @@ import os
 from functools import partial
 
 from shoal.cli.apps.app_selection import app_name
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.git.deploys import await_result, polled_branch, report
@@ -13,8 +13,8 @@ from shoal.cli.git.listing import print_settings
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
 from shoal.common.error_text import printable
-from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET
-from shoal.model.api.git_sources import SourceRequest, SourceStatus
+from shoal.model.api.apps.git_sources import SourceRequest, SourceStatus
+from shoal.model.api.routes.git_routes import SOURCE_REMOVE, SOURCE_SET
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
 from shoal.model.git.forges import login_advice

@@ -11,9 +11,9 @@ from pathlib import Path
 from msgspec.structs import replace
 from typing_extensions import override
 
-from shoal.cli.apps import deploy
-from shoal.cli.apps.deploy_options import DeployOptions
-from shoal.cli.apps.display import Display, say
+from shoal.cli.apps.deploy import command as deploy
+from shoal.cli.apps.deploy.options import DeployOptions
+from shoal.cli.apps.progress.display import Display, say
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.build.own_names import with_own_image_names
 from shoal.cli.client.api import Client

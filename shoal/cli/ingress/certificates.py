@@ -9,7 +9,7 @@ from pathlib import Path
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
-from shoal.model.api.shoal_routes import (
+from shoal.model.api.routes.shoal_routes import (
     CERTIFICATE_ADD,
     CERTIFICATE_LIST,
     CERTIFICATE_REMOVE,

@@ -17,7 +17,7 @@ from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
-from shoal.model.api.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
+from shoal.model.api.routes.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import AUTO

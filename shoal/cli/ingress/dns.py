@@ -12,7 +12,6 @@ from shoal.cli.secret_input import read_secret
 from shoal.cli.subcommands import add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
 from shoal.model.api.dns import (
     AddedNames,
     DnsStatus,
@@ -24,11 +23,12 @@ from shoal.model.api.dns import (
     RemovalRequest,
     ZoneRequest,
 )
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.text_encoding import decode_text
 from shoal.model.ingress.dns_records import TTL_SECONDS
 from shoal.model.ingress.domain_label import parse_domain
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 _WAIT_SECONDS = 90.0
 _SECONDS_PER_NAME = 4.0  # at DigitalOcean a name takes up to 9 requests, of 250 in a minute

@@ -3,7 +3,12 @@
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.tables import print_table
-from shoal.model.api.shoal_routes import FLOATING_IP_REMOVE, FLOATING_IP_SET, FLOATING_IP_STATUS
+from shoal.model.api.routes.shoal_routes import (
+    FLOATING_IP_REMOVE,
+    FLOATING_IP_SET,
+    FLOATING_IP_STATUS,
+)
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.ingress.floating_ip import (
     REMOVE_COMMAND,
@@ -13,7 +18,6 @@ from shoal.model.ingress.floating_ip import (
     Role,
     check_floating_address,
 )
-from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _WAIT_SECONDS, _STANDBY_SECONDS = 60.0, 10.0
 _STEADY_SECONDS = 2.0

@@ -7,8 +7,8 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
 from shoal.common.deploy_checks.ingress_switch import await_traefik
-from shoal.model.api.docker_routes import SERVICE_INSPECT, SERVICE_UPDATE
-from shoal.model.api.shoal_routes import INGRESS_STATUS
+from shoal.model.api.routes.docker_routes import SERVICE_INSPECT, SERVICE_UPDATE
+from shoal.model.api.routes.shoal_routes import INGRESS_STATUS
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.traefik_source import AUTO, IMAGE, PROXY_SERVICE

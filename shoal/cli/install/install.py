@@ -21,17 +21,23 @@ from shoal.cli.install.packages import package_steps
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.install.upgrade import check_host
 from shoal.common.host.config import HostConfig
-from shoal.common.host.package_builds import (
+from shoal.common.host.release_files import last_start_path, load_last_start
+from shoal.common.host.service.package_builds import (
     CURRENT_BUILD,
     PREVIOUS,
     WATCH_UNIT,
     is_packaged,
     upgrade_failure,
 )
-from shoal.common.host.release_files import last_start_path, load_last_start
+from shoal.common.host.service.systemd_unit import (
+    UNIT,
+    has_systemd,
+    main_pid,
+    systemctl,
+    unit_config,
+)
+from shoal.common.host.service.upgrade_problem import report_upgrade_failure
 from shoal.common.host.swarm_ports import ports_notice
-from shoal.common.host.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
-from shoal.common.host.upgrade_problem import report_upgrade_failure
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 

@@ -3,7 +3,7 @@
 import sysconfig
 from pathlib import Path
 
-from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
+from shoal.common.host.service.package_builds import PACKAGE_HOME, is_packaged
 
 PACKAGE_COMMAND = Path("/usr/bin/shoal")
 

@@ -15,7 +15,7 @@ from socket import socket as new_socket
 from shoal.cli.install.layout import own_program
 from shoal.cli.install.steps import Step
 from shoal.common.host.config import HostConfig
-from shoal.common.host.package_builds import is_packaged
+from shoal.common.host.service.package_builds import is_packaged
 from shoal.model.errors import FailedPrecondition
 
 _COMMANDS = Path("/usr/local/bin")

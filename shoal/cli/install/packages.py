@@ -16,8 +16,8 @@ from shoal.cli.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
 from shoal.cli.install.layout import own_program
 from shoal.cli.install.steps import Step
 from shoal.common.clock import monotonic
-from shoal.common.host.keepalived import find_keepalived
-from shoal.common.host.package_builds import is_packaged
+from shoal.common.host.programs.keepalived import find_keepalived
+from shoal.common.host.service.package_builds import is_packaged
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.floating_ip import INSTALL_COMMAND

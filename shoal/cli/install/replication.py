@@ -12,15 +12,19 @@ from shoal.cli.install.packages import install_packages
 from shoal.cli.install.steps import Step
 from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
-from shoal.common.host.debian_archive import KEYRING, RELEASE
-from shoal.common.host.qemu_download import PACKAGE, download_qemu
-from shoal.common.host.qemu_programs import (
+from shoal.common.host.programs.debian_archive import KEYRING, RELEASE
+from shoal.common.host.programs.qemu_download import PACKAGE, download_qemu
+from shoal.common.host.programs.qemu_programs import (
     STORAGE_DAEMON,
     SYSTEM_DIRECTORY,
     check_build,
     fetched_directory,
 )
-from shoal.common.host.replication_support import TOOLS, check_requirements, run_self_test
+from shoal.common.host.programs.replication_support import (
+    TOOLS,
+    check_requirements,
+    run_self_test,
+)
 from shoal.model.errors import FailedPrecondition
 
 _RECENT_SECONDS = 24 * 3600

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from shoal.common.host.systemd_unit import require_root
+from shoal.common.host.service.systemd_unit import require_root
 from shoal.model.errors import FailedPrecondition
 
 

@@ -21,18 +21,18 @@ from shoal.cli.sandbox import cgroups, mounts, processes
 from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
 from shoal.common.host.kept_sockets import INTERIM_DNS_SOCKET
-from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
-from shoal.common.host.supervisor_messages import (
-    STOP_CONTAINERS_FILE,
-    Pids,
-)
-from shoal.common.host.systemd_unit import (
+from shoal.common.host.service.package_builds import PACKAGE_HOME, is_packaged
+from shoal.common.host.service.systemd_unit import (
     UNIT,
     has_systemd,
     main_pid,
     require_root,
     systemctl,
     unit_config,
+)
+from shoal.common.host.supervisor_messages import (
+    STOP_CONTAINERS_FILE,
+    Pids,
 )
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition

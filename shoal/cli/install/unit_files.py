@@ -10,8 +10,8 @@ from pathlib import Path
 
 from shoal.cli.install.layout import PACKAGE_COMMAND, own_program
 from shoal.cli.install.steps import Step
-from shoal.common.host.package_builds import is_packaged
-from shoal.common.host.systemd_unit import UNIT, start_command
+from shoal.common.host.service.package_builds import is_packaged
+from shoal.common.host.service.systemd_unit import UNIT, start_command
 from shoal.common.linux.synced_files import replace_file
 
 TEMPLATE = Path(__file__).with_name(UNIT)

@@ -20,9 +20,9 @@ from shoal.common.host.release_files import (
     check_release,
     load_last_start,
 )
-from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
+from shoal.common.host.service.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
-from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
+from shoal.model.api.routes.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.releases import (
     Format,

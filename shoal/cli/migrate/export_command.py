@@ -8,7 +8,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.migrate.inventory import Inventory, read_inventory
 from shoal.cli.migrate.stack_files import Export, export
 from shoal.cli.subcommands import set_action
-from shoal.common.engine_http.masking import MASKED
+from shoal.common.engine_http.response_masking import MASKED
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, PermissionDenied
 

@@ -18,7 +18,7 @@ from shoal.cli.migrate.translation import (
 from shoal.model.defaults import ingress_ports, is_host_port, is_job, protocol_of
 from shoal.model.errors import ClusterError
 from shoal.model.formats.port_ranges import with_ranges
-from shoal.model.hidden_clients import hidden_client_warnings
+from shoal.model.problems.hidden_clients import hidden_client_warnings
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
 from shoal.model.volumes.local_volumes import volume_warnings

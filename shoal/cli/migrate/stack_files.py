@@ -14,24 +14,20 @@ from msgspec.structs import replace
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.inventory import Inventory, container_of, placement_of
 from shoal.cli.migrate.translation import DOCKER_SOCKETS, new_network
-from shoal.model import constraints, shoal_labels
+from shoal.model import shoal_labels
+from shoal.model.apps.files.project_binds import PATH_LABEL, SEED_LABELS, bind_path, is_uploaded
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import KEY_LABEL
-from shoal.model.apps.project_binds import (
-    PATH_LABEL,
-    SEED_LABELS,
-    bind_path,
-    is_uploaded,
-)
 from shoal.model.apps.versions import app_of, has_shortened_name, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.compose.compose_text import compose_document, document_text, given
 from shoal.model.container import Mount
 from shoal.model.defaults import is_job
-from shoal.model.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.errors import NotFound
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.services import constraints
+from shoal.model.services.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.secrets_and_configs import templating_of
 from shoal.model.spec.service import ServiceSpec

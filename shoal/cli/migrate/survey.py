@@ -8,11 +8,11 @@ from msgspec import Struct, field
 from shoal.cli.client.api import Client
 from shoal.cli.migrate.inventory import Inventory, Labelled, Node, read, read_inventory
 from shoal.cli.migrate.progress import with_job_labels
-from shoal.model.api.shoal_routes import MESH_TOPOLOGY
+from shoal.model.api.routes.shoal_routes import MESH_TOPOLOGY
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology
-from shoal.model.public_addresses import known_addresses
+from shoal.model.nodes.public_addresses import known_addresses
 
 
 class Volume(Labelled, frozen=True, kw_only=True):

@@ -9,15 +9,16 @@ from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.inventory import Network, Node, Service, container_of, placement_of
 from shoal.cli.migrate.progress import LABEL, NOWHERE, Progress, VolumeCopy, progress_of
 from shoal.cli.migrate.survey import Engine, Survey, Volume
-from shoal.model import constraints, objects
+from shoal.model import objects
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.defaults import Mode, endpoint_of, is_host_port, is_job, mode_of, replicas_of
 from shoal.model.ids import NodeID
+from shoal.model.services import constraints
+from shoal.model.services.template import Context, expand
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
 from shoal.model.spec.network import VXLAN_IDS
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.states import NodeRole
-from shoal.model.template import Context, expand
 
 DOCKER_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
 _SERVICE_ID = re.compile(r"\{\{\s*\.Service\.ID\s*\}\}")

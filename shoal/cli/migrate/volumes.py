@@ -20,9 +20,9 @@ from shoal.cli.migrate.groups import Group
 from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
-from shoal.model.api.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
-from shoal.model.dockerenv import ANYONE, with_users
+from shoal.model.api.routes.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
 from shoal.model.errors import ClusterError, NotFound
+from shoal.model.services.dockerenv import ANYONE, with_users
 
 _HELPER = "shoal-import"
 _DIRECTORY = "volume"

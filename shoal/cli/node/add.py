@@ -9,11 +9,11 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import host_info
-from shoal.cli.cluster.architectures import architecture_warnings
-from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
-from shoal.cli.cluster.host_facts import proven_difference
 from shoal.cli.cluster.host_options import add_host_arguments, options_of_hosts
+from shoal.cli.cluster.installation.architectures import architecture_warnings
+from shoal.cli.cluster.installation.checks import check_hosts, same_machines
+from shoal.cli.cluster.installation.host_facts import proven_difference
 from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers
 from shoal.cli.confirmation import confirm, has_terminal
@@ -28,7 +28,7 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
-from shoal.model.api.shoal_routes import MESH_STATUS
+from shoal.model.api.routes.shoal_routes import MESH_STATUS
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.mesh_health.diagnosis import diagnose_mesh
 from shoal.model.mesh_health.findings import FindingKind

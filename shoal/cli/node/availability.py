@@ -13,7 +13,7 @@ from shoal.cli.subcommands import Subcommands, add_command, seconds, set_action
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
-from shoal.model.api.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
+from shoal.model.api.routes.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
 from shoal.model.states import Availability
 
 _WAIT_SECONDS = 600.0

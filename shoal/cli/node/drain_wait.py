@@ -9,7 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, ObjectVersion, inspect_node
 from shoal.common.error_text import printable
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 from shoal.model.defaults import grace_periods_to_stop
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.json_names import SwarmJSON

@@ -10,7 +10,7 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import LabelForecast, NodeLabels
-from shoal.model.api.shoal_routes import NODE_LABEL_FORECAST
+from shoal.model.api.routes.shoal_routes import NODE_LABEL_FORECAST
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.floating_ip import FLOATING_LABELS
 

@@ -11,7 +11,6 @@ from shoal.cli.node.reboot_progress import RebootProgress, has_order
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
-from shoal.model.api import shoal_routes
 from shoal.model.api.reboots import (
     PlannedReboot,
     RebootPlan,
@@ -19,9 +18,10 @@ from shoal.model.api.reboots import (
     RebootStatus,
     ScheduledReboots,
 )
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import utc_text
-from shoal.model.reboots import QueueState, Selection
+from shoal.model.nodes.reboots import QueueState, Selection
 
 _OFF = "off"
 _DRY_RUN = "This was a dry run: nothing was changed."

@@ -11,10 +11,10 @@ from shoal.cli.client.waiting import answer_within
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.reboots import RebootQueue, RebootRow, RebootStatus
-from shoal.model.api.shoal_routes import REBOOT_STATUS
+from shoal.model.api.routes.shoal_routes import REBOOT_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import counted
-from shoal.model.reboots import ENDED_PHASES, QueueState, RebootPhase
+from shoal.model.nodes.reboots import ENDED_PHASES, QueueState, RebootPhase
 
 SILENCE_SECONDS = 20 * 60
 """Longer than the leader waits for a node, so that its verdict comes first."""

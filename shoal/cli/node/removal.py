@@ -19,10 +19,10 @@ from shoal.cli.node.availability import set_availability
 from shoal.cli.node.drain_wait import Task, stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands, add_command, set_action
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
 from shoal.model.api.missing_answers import missing_answer
 from shoal.model.api.replicated_volumes import CopyState
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.mesh import MeshPeer
 from shoal.model.states import Availability

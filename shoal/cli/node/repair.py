@@ -27,20 +27,20 @@ from shoal.cli.client.saved_clusters import (
 )
 from shoal.cli.client.selection import named_cluster, names_host
 from shoal.cli.cluster.forming import HANDSHAKE_SECONDS
-from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.host_options import (
     add_destinations_argument,
     add_endpoint_argument,
     endpoints_of_hosts,
     with_ssh_address,
 )
+from shoal.cli.cluster.installation.host_facts import read_facts
 from shoal.cli.cluster.nodes import inspect_node, mesh_topology
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
-from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.api.quorum import RECOVER_COMMAND
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,

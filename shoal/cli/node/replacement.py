@@ -22,9 +22,9 @@ from shoal.cli.cluster.role_changes import change_role
 from shoal.cli.node.labels import listed_labels
 from shoal.cli.node.removal import forget_node
 from shoal.common.error_text import printable
-from shoal.model import plugins
-from shoal.model.api.shoal_routes import NODE_REMOVE
+from shoal.model.api.routes.shoal_routes import NODE_REMOVE
 from shoal.model.errors import ClusterError, FailedPrecondition, OutOfSequence
+from shoal.model.nodes import plugins
 
 _OWN_LABELS = "io.shoal."
 REPLACES = "io.shoal.replaces"

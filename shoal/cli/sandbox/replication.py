@@ -7,7 +7,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from shoal.common.clock import SystemClock
-from shoal.common.host.qemu_programs import STORAGE_DAEMON, fetched_directory, find_qemu
+from shoal.common.host.programs.qemu_programs import (
+    STORAGE_DAEMON,
+    fetched_directory,
+    find_qemu,
+)
 from shoal.common.linux.dirty_pages import lift_dirty_page_limit
 from shoal.common.linux.loop_devices import file_of, loop_devices
 from shoal.model.errors import FailedPrecondition, Internal
@@ -27,7 +31,9 @@ def provide_program(say: Callable[[str], None]) -> None:
     with suppress(FailedPrecondition):
         find_qemu()
         return
-    from shoal.common.host.qemu_download import download_qemu  # needed once on a machine
+    from shoal.common.host.programs.qemu_download import (
+        download_qemu,  # needed once on a machine
+    )
 
     failed = directory.with_name(f"{directory.name}.failed")
     with suppress(OSError):

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
@@ -16,8 +16,8 @@ from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import Subcommands, add_command, add_subcommands
-from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
-from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
+from shoal.model.api.apps.settings import SecretsChange, Setting, SettingsList, VariablesChange
+from shoal.model.api.routes.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
 from shoal.model.errors import FailedPrecondition
 from shoal.model.git.reviews import SCOPE_SUFFIX, review_scope
 

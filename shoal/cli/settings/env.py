@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
 from shoal.cli.settings.changes import (
@@ -23,8 +23,8 @@ from shoal.cli.settings.value_input import input_name, read_input, read_value
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
-from shoal.model.api.app_settings import SettingsList, VariablesChange
-from shoal.model.api.shoal_routes import SETTINGS_REVEAL
+from shoal.model.api.apps.settings import SettingsList, VariablesChange
+from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import check_variable, check_variable_name
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark

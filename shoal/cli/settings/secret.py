@@ -3,7 +3,7 @@
 import argparse
 import os
 
-from shoal.cli.apps.display import say
+from shoal.cli.apps.progress.display import say
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import confirm_deletion, has_terminal
 from shoal.cli.settings.changes import (
@@ -21,7 +21,7 @@ from shoal.cli.settings.value_input import read_input, read_value
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
-from shoal.model.api.app_settings import SecretsChange
+from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.apps.settings import check_secret_key
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import ago

@@ -28,7 +28,7 @@ from shoal.common.error_text import printable, shortened
 from shoal.common.outbound.http_client import failure_reason, read_small_body, send_request
 from shoal.common.outbound.retry_after import retry_after_seconds
 from shoal.common.pki.certificates import load_chain
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,

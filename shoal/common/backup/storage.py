@@ -10,7 +10,7 @@ from shoal.common.backup.directory import Directory
 from shoal.common.backup.directory_process import directory_process
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import http_session
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 
 
 class Storage(Protocol):

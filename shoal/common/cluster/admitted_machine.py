@@ -17,7 +17,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.node_identity import Machine
-from shoal.model.state_records import MACHINE
+from shoal.model.nodes.state_records import MACHINE
 
 _log = structlog.get_logger(__name__)
 

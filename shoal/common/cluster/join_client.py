@@ -65,7 +65,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.formats.addresses import host_and_port
-from shoal.model.wrong_clocks import ClockSkew
+from shoal.model.problems.wrong_clocks import ClockSkew
 
 CALL_SECONDS = 10.0
 CONNECT_SECONDS = 5.0

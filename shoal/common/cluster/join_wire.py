@@ -14,7 +14,7 @@ from shoal.model import errors
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.formats.numbers import parse_integer_in_range
-from shoal.model.wrong_clocks import ClockSkew
+from shoal.model.problems.wrong_clocks import ClockSkew
 
 ROOTS_PATH = "/v1/roots"
 CERTIFICATES_PATH = "/v1/certificates"

@@ -25,7 +25,7 @@ from shoal.common.pki.identity import CERTIFICATE_FILE, KEY_FILE, ROOTS_FILE, id
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.api.problems import Severity
-from shoal.model.state_records import JOURNAL
+from shoal.model.nodes.state_records import JOURNAL
 from shoal.model.validate.mesh import check_membership
 
 _KEY_BYTES = 32

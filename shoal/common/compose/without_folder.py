@@ -18,7 +18,7 @@ from shoal.common.compose.defaults import with_defaults
 from shoal.common.compose.env_files import with_env_and_label_files
 from shoal.common.compose.file_reader import FileReader, Files
 from shoal.common.compose.profiles import active_services
-from shoal.model.apps.compose_files import NOT_KEPT, WrittenProject
+from shoal.model.apps.files.compose_files import NOT_KEPT, WrittenProject
 from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
 from shoal.model.errors import InvalidArgument
 

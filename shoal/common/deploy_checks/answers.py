@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster, Display
-from shoal.model.api.apps import Progress, ServiceStatus
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.deploys import Progress, ServiceStatus
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.formats.wording import counted
 
 DEFAULT_SECONDS = 120

@@ -10,7 +10,7 @@ from shoal.model.formats.wording import first_names
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.dns_records import answering_name
 from shoal.model.ingress.floating_ip import floating_advice
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 _WAIT_SECONDS = 15.0
 _MAX_NAMED = 10

@@ -10,7 +10,7 @@ from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.dns_advice import advice_for_domains, await_address_checks
 from shoal.common.deploy_checks.ingress_switch import await_traefik, switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
-from shoal.model.api.apps import Progress
+from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source

@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
-from shoal.model.api.apps import AppStatus, Progress, ServiceStatus
-from shoal.model.api.probes import Probe
+from shoal.model.api.apps.deploys import AppStatus, Progress, ServiceStatus
+from shoal.model.api.apps.probes import Probe
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.spec.service import ServiceSpec

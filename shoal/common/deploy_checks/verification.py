@@ -9,7 +9,7 @@ from shoal.common.aio.concurrent import run_by_key
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
-from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps.deploys import ServiceFailure, ServiceStatus, Verdict
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.stored_causes import Why
 

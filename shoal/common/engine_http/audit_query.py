@@ -4,7 +4,7 @@ from datetime import datetime
 
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.timestamps import parse_datetime
-from shoal.model.audit import KEPT_ENTRIES, Selection
+from shoal.model.access.audit import KEPT_ENTRIES, Selection
 from shoal.model.errors import InvalidArgument
 
 _MAX_SEARCH = 200

@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote_to_bytes
 import msgspec
 
 from shoal.common.engine_http.call import Call
-from shoal.model.audit import SHOAL, Caller
+from shoal.model.access.audit import SHOAL, Caller
 from shoal.model.errors import InvalidArgument
 
 CALLER = "X-Shoal-Caller"

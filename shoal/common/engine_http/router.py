@@ -8,8 +8,8 @@ from aiohttp import web
 from msgspec.structs import asdict, replace
 
 from shoal.common.engine_http.call import Call
-from shoal.model.api.route import ADMIN, Feature, Route, RouteIndex
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes.route import ADMIN, Feature, Route, RouteIndex
+from shoal.model.api.routes.table import ROUTES
 
 Handler = Callable[[Call], Awaitable[web.StreamResponse]]
 LoadFeature = Callable[[], Awaitable[Iterable[object]]]

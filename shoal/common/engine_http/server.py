@@ -31,7 +31,7 @@ from shoal.common.engine_http.error_responses import (
     unknown_route,
 )
 from shoal.common.engine_http.router import BoundRoute, Router
-from shoal.model.audit import SHOAL, Caller
+from shoal.model.access.audit import SHOAL, Caller
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
 Guard = Callable[[Call], None]

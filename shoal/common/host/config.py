@@ -23,7 +23,7 @@ from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
 from shoal.model.formats.units import parse_size
 from shoal.model.releases import series
-from shoal.model.resources import parse_generic_resources
+from shoal.model.services.resources import parse_generic_resources
 
 DEFAULT_FILE = Path("/etc/shoal/host.toml")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import Version, find_version
+from shoal.common.host.programs.etcd_known_bugs import Version, find_version
 from shoal.common.linux.programs import run_program
 
 _BUNDLED = Path(sys.prefix) / "etcd"

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from shoal.common.linux.programs import ProgramResult
-from shoal.model.api.ingress_checks import FirewallFinding
+from shoal.model.api.node_checks.ingress_checks import FirewallFinding
 
 
 class BaseChain(msgspec.Struct, frozen=True):

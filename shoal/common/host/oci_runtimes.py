@@ -8,7 +8,7 @@ every run.
 import os
 from collections.abc import Mapping
 
-from shoal.common.host.etcd_known_bugs import Version, find_version
+from shoal.common.host.programs.etcd_known_bugs import Version, find_version
 from shoal.common.linux.programs import run_program
 
 RUNC = "runc"

@@ -6,7 +6,7 @@ import msgspec
 
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.synced_files import remove_file
-from shoal.model.backup import HostState
+from shoal.model.cluster_backups import HostState
 
 
 def _request_path(config: HostConfig) -> Path:

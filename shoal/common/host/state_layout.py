@@ -15,7 +15,7 @@ from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.problems import Severity
-from shoal.model.state_records import ANY_ID
+from shoal.model.nodes.state_records import ANY_ID
 
 _Tree: TypeAlias = Mapping[str, "_Tree | None"]
 """By a pattern for its name: a directory's entries, or None for a regular file."""

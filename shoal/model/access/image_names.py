@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.files.project_binds import is_uploaded
+from shoal.model.apps.service_images import image_names
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import Reference, parse_reference
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 
 

@@ -12,10 +12,10 @@ from shoal.model.container import HostConfig, LogConfig, Mount
 from shoal.model.errors import ErrorCode, PermissionDenied
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
-from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
-from shoal.model.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.run_options import run_options, with_run_options
+from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
+from shoal.model.services.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.shoal_labels import PREFIX
 from shoal.model.spec.network import ENCRYPTED, HOST, HOST_NETWORK, MTU, NetworkSpec
 from shoal.model.spec.service import ServiceSpec

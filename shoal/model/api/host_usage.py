@@ -7,7 +7,7 @@ so. It searches those of each `service=ID` in any case, and takes more time for 
 from datetime import datetime
 
 from shoal.model.api.host_problems import HostProblem
-from shoal.model.api.ingress_checks import IngressReport
+from shoal.model.api.node_checks.ingress_checks import IngressReport
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.volumes.container_data import ContainerData
 

@@ -9,7 +9,7 @@ DELETE /shoal/v1/reboots/schedule    -> RebootStatus
 GET    /shoal/v1/machine/reboot      RebootCheck, from the leader to an agent; since 0.5
 POST   /shoal/v1/machine/reboot      RebootOrder, likewise; 503 if it is to be sent again
 
-States, phases and selections have the values of `shoal.model.reboots`.
+States, phases and selections have the values of `shoal.model.nodes.reboots`.
 """
 
 from datetime import datetime

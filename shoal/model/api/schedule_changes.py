@@ -1,6 +1,6 @@
 """Changes of single parts of the backup schedule."""
 
-from shoal.model.backup import BackupStatus, Credentials, Destination
+from shoal.model.cluster_backups import BackupStatus, Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
 
 DEFAULT_KEEP = 14

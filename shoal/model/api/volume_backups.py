@@ -15,7 +15,7 @@
     POST   /shoal/v1/apps/APP/restore/start-empty  ends the wait after a failed restore
 
 Volumes use the times, the destination and the passphrase of the cluster's schedule
-(`shoal.model.backup`). The leader takes backups and restores them in the background: clients
+(`shoal.model.cluster_backups`). The leader takes backups and restores them in the background: clients
 poll while a volume `is_busy`, or a restore is `running`. Lists of backups and plans are read
 from the storage, which takes seconds.
 """
@@ -25,9 +25,9 @@ from datetime import datetime
 from enum import StrEnum
 from shlex import join
 
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.api.repositories import Retention
-from shoal.model.backup import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
 
 

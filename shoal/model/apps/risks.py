@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from msgspec.structs import replace
 
-from shoal.model.apps.project_binds import bind_path
+from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import Mode, mode_of

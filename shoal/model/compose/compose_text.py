@@ -11,13 +11,13 @@ from typing import Any
 import yaml
 from typing_extensions import override
 
-from shoal.model import endpoint_options
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_settings import container_settings, deploy_settings, own_labels
 from shoal.model.compose.yaml_documents import is_plain_text
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
 from shoal.model.run_options import PREFIX, SERVICE_MODE
+from shoal.model.services import endpoint_options
 from shoal.model.sidecars import COMPOSE_KEYS, joined_namespaces
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import PortConfig, ServiceSpec

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from shoal.model.apps.project_binds import bind_path, seed_images
+from shoal.model.apps.files.project_binds import bind_path, seed_images
 from shoal.model.container import BindOptions, HostConfig, Mount
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import InvalidArgument

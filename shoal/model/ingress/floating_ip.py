@@ -9,8 +9,8 @@ import msgspec
 from shoal.model.container import Mount
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON
+from shoal.model.nodes.public_addresses import is_private
 from shoal.model.objects import KeyedObject
-from shoal.model.public_addresses import is_private
 from shoal.model.spec.task import ContainerSpec, Privileges
 
 FLOATING_SERVICE = "shoal-floating-ip"

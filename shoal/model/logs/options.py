@@ -17,7 +17,7 @@ from shoal.model.logs.forwarding import (
     first_invalid_option,
     options_of_driver,
 )
-from shoal.model.plugins import is_plugin_name
+from shoal.model.nodes.plugins import is_plugin_name
 
 DRIVERS = ("json-file", "local", "none", *FORWARDING_DRIVERS)
 _UNSUPPORTED_DRIVERS = frozenset(["awslogs", "etwlogs", "gcplogs", "splunk"])

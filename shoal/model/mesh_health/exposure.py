@@ -2,7 +2,7 @@
 
 from shoal.model.formats.addresses import family_of, host_and_port, is_ip_address
 from shoal.model.mesh import MeshPeer
-from shoal.model.public_addresses import is_private
+from shoal.model.nodes.public_addresses import is_private
 
 
 def expected_endpoints(target: MeshPeer, source: MeshPeer) -> list[str]:

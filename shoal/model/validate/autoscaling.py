@@ -8,7 +8,7 @@ from shoal.model.autoscaling.settings import (
     parse_label,
 )
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.endpoint_options import has_fixed_address
+from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.sleep import obstacle_to_sleep

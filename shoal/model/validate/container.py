@@ -10,8 +10,8 @@ import msgspec
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.services.template import Context, expand_container
 from shoal.model.spec.task import ContainerSpec, Privileges
-from shoal.model.template import Context, expand_container
 from shoal.model.validate import container_settings
 from shoal.model.validate.mounts import check_mounts
 from shoal.model.validate.references import check_references

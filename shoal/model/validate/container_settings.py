@@ -13,8 +13,8 @@ from shoal.model.container import HealthConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats import signals
 from shoal.model.formats.addresses import is_ip_address
-from shoal.model.linux import RLIMITS, capability
 from shoal.model.logs.options import logging_fault
+from shoal.model.services.linux import RLIMITS, capability
 from shoal.model.shoal_labels import PREFIX, Check, label_correction
 from shoal.model.validate.spec_errors import Wording, invalid
 

@@ -1,7 +1,7 @@
 """Validate the fixed addresses and interface settings of a service. Pure."""
 
-from shoal.model import endpoint_options
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
+from shoal.model.services import endpoint_options
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import invalid

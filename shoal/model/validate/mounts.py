@@ -7,7 +7,7 @@ container is created.
 import posixpath
 from collections.abc import Iterator, Sequence
 
-from shoal.model.apps.project_binds import PATH_LABEL, bind_path, is_uploaded, seed_images
+from shoal.model.apps.files.project_binds import PATH_LABEL, bind_path, is_uploaded, seed_images
 from shoal.model.container import Mount
 from shoal.model.validate.spec_errors import Wording
 

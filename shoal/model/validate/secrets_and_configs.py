@@ -5,9 +5,9 @@ import re
 import msgspec
 
 from shoal.model.errors import InvalidArgument
+from shoal.model.services.template import check_payload_template
 from shoal.model.shoal_labels import OF_PAYLOADS
 from shoal.model.spec.secrets_and_configs import PayloadSpec, templating_of
-from shoal.model.template import check_payload_template
 from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
 from shoal.model.validate.limits import check_limits
 from shoal.model.validate.spec_errors import SWARM_WORDING, invalid, unimplemented

@@ -8,7 +8,7 @@ import re
 from collections import Counter
 
 from shoal.model import shoal_labels
-from shoal.model.apps.member_label import CLUSTER_LABEL, cluster_correction
+from shoal.model.apps.members.label import CLUSTER_LABEL, cluster_correction
 from shoal.model.apps.names import SERVICE_NAME_LENGTH
 from shoal.model.canary import settings as canary
 from shoal.model.defaults import Mode, is_job, mode_of

@@ -6,8 +6,8 @@ Called by `service`. The container spec is checked by `container`.
 from collections.abc import Mapping, Sequence
 
 from shoal.model.apps.warnings import Notice
-from shoal.model.constraints import parse
 from shoal.model.errors import InvalidArgument
+from shoal.model.services.constraints import parse
 from shoal.model.spec.network import is_alias
 from shoal.model.spec.task import (
     GenericResource,

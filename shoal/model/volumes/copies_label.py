@@ -12,7 +12,7 @@ from shlex import quote
 from shoal.model.container import Mount
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_size
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.replication.records import DEFAULT_SIZE
 from shoal.model.shoal_labels import COPIES, INITIAL_SIZE, MISPLACED, PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from shoal.model.container import Mount
+from shoal.model.services.template import is_per_task
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.template import is_per_task
 
 _SYSTEM_DIRECTORIES = ("/", "/etc/", "/tmp/", "/usr/", "/var/", "/var/log/")  # noqa: S108
 """System directories that hold no data, though paths below them may (/etc/letsencrypt)."""

@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping
 
 from shoal.model import shoal_labels
 from shoal.model.container import Mount
+from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.objects import Service, Task
-from shoal.model.plugins import is_volume_plugin
+from shoal.model.services.template import Context, expand, is_per_task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import UpdateOrder
-from shoal.model.template import Context, expand, is_per_task
 
 _IN_MEMORY = ("ramfs", "tmpfs")
 _ON_SERVERS = (

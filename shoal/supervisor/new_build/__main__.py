@@ -15,14 +15,14 @@ import structlog
 
 from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
-from shoal.common.host.package_builds import (
+from shoal.common.host.service.package_builds import (
     CURRENT_BUILD,
     FAILED_UPGRADE,
     PACKAGE_HOME,
     PREVIOUS,
 )
-from shoal.common.host.systemd_unit import unit_config
-from shoal.common.host.upgrade_problem import report_upgrade_failure
+from shoal.common.host.service.systemd_unit import unit_config
+from shoal.common.host.service.upgrade_problem import report_upgrade_failure
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.log import set_up_logging
 from shoal.supervisor.new_build.going_back import go_back

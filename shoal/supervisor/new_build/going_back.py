@@ -6,14 +6,14 @@ import structlog
 
 from shoal.common.error_text import printable
 from shoal.common.host.config import HostConfig
-from shoal.common.host.package_builds import (
+from shoal.common.host.service.package_builds import (
     CURRENT_BUILD,
     FAILED_UPGRADE,
     PACKAGE_HOME,
     PREVIOUS,
 )
-from shoal.common.host.unit_restart import restart_unit
-from shoal.common.host.upgrade_problem import report_upgrade_failure
+from shoal.common.host.service.unit_restart import restart_unit
+from shoal.common.host.service.upgrade_problem import report_upgrade_failure
 from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import replace_file, staged_file, sync_directory
 from shoal.model.errors import FailedPrecondition

@@ -11,11 +11,11 @@ from shoal.common.engine_http.blocking_client import get, try_get
 from shoal.common.error_text import printable
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crash_problems
+from shoal.common.host.service.systemd_unit import UNIT, systemctl
 from shoal.common.host.supervisor_messages import Pids
-from shoal.common.host.systemd_unit import UNIT, systemctl
 from shoal.common.linux.programs import run_program
-from shoal.model.api.docker_routes import PING
-from shoal.model.api.shoal_routes import MANAGER_INFO
+from shoal.model.api.routes.docker_routes import PING
+from shoal.model.api.routes.shoal_routes import MANAGER_INFO
 from shoal.supervisor.new_build.verdict import Observation, Service
 
 _ANSWER_SECONDS = 10.0

@@ -17,9 +17,9 @@ from manager.nodes.membership.etcd_membership import EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import OutcomeUnknown, Put
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import find_version
 from shoal.common.host.etcd_programs import choose_etcd
-from shoal.common.host.raft_log_file import read_commit
+from shoal.common.host.programs.etcd_known_bugs import find_version
+from shoal.common.host.programs.raft_log_file import read_commit
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, Unavailable
 from shoal.model.ids import ClusterID, NodeID

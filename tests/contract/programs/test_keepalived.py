@@ -21,7 +21,7 @@ from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.runtime.oci.spec.request import ResolvedMount
 from agent.self_test.probe import plain_request
 from shoal.common.clock import SystemClock
-from shoal.common.host.keepalived import find_keepalived
+from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.common.linux.netns import in_namespace
 from shoal.model.ingress.floating_ip import KEEPALIVED_OPTIONS, Candidate, FloatingPlan, Role
 from tests.contract.busybox import make_bundle, make_request

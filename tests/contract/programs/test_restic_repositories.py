@@ -30,7 +30,7 @@ from manager.backup.storage.repository_server import Permission, RepositoryServe
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
 from shoal.common.clock import SystemClock
-from shoal.model.backup import Destination
+from shoal.model.cluster_backups import Destination
 from shoal.model.errors import (
     Conflict,
     FailedPrecondition,

@@ -19,7 +19,7 @@ import pytest
 
 from scripts.pinning import environments
 from scripts.pinning.programs import download
-from shoal.common.host.debian_archive import mirror_url, unpack_packages
+from shoal.common.host.programs.debian_archive import mirror_url, unpack_packages
 from tests.debian_root import run_logged
 from tests.e2e.cluster import ROOT
 from tests.e2e.debian_image import debian_archive

@@ -6,7 +6,7 @@ import pytest
 
 from manager.apps.commands.runs import Runs
 from shoal.common.clock import SystemClock
-from shoal.model.api.app_lifecycle import CopyRequest
+from shoal.model.api.apps.lifecycle import CopyRequest
 from shoal.model.stack_labels import APP_LABEL
 from tests.integration.access.test_roles import BIND, service
 from tests.unit.manager.api.control_loop import control_loop

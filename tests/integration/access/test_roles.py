@@ -6,7 +6,7 @@ import pytest
 
 from manager.access.deployer_images import MAX_LISTED
 from shoal.model.access.api import Role
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes.table import ROUTES
 from tests.architecture.test_routes import example
 from tests.integration.access.port import Port
 

@@ -20,7 +20,7 @@ from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.seeding_queue import SeedingQueue
 from agent.volumes.seeding.task_seeding import SeedRequest, TaskSeeding
 from shoal.common.clock import SystemClock
-from shoal.model.apps.project_binds import SeedState
+from shoal.model.apps.files.project_binds import SeedState
 
 Files = Mapping[str, str]
 

@@ -11,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from agent.volumes.seeding.record import Seed
-from shoal.cli.apps.bind_file_notices import scan_notices
+from shoal.cli.apps.deploy.bind_file_notices import scan_notices
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan, scan_root
-from shoal.model.apps.project_binds import BindRoot
-from shoal.model.apps.sent_files import SMALL_FILE_BYTES
+from shoal.model.apps.files.project_binds import BindRoot
+from shoal.model.apps.files.sent_files import SMALL_FILE_BYTES
 from tests.integration.agent.seeded_host import Files, SeededHost, write_files
 from tests.project_files import commit_files, git
 

@@ -10,7 +10,7 @@ import msgspec
 from agent.api.checks.host_paths import HostPathHandlers
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.api.node_checks.host_paths import PathKind, PathState
 from tests.containers import make_plugins
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from agent.engine.mounts import project_volumes
 from agent.engine.records import MountPoint, Record
-from shoal.model.apps.project_binds import CONTAINER_USER, PATH_LABEL
+from shoal.model.apps.files.project_binds import CONTAINER_USER, PATH_LABEL
 from shoal.model.container import ContainerConfig, HostConfig, Mount, VolumeOptions
 from tests.integration.agent.seeded_host import write_files
 

@@ -14,7 +14,7 @@ import pytest
 from agent.runtime.task_controller import RuntimeFailure
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed
-from shoal.model.apps.project_binds import content_digest
+from shoal.model.apps.files.project_binds import content_digest
 from tests.integration.agent.seeded_host import SeededHost, write_files, write_unnoticeably
 
 pytestmark = pytest.mark.root

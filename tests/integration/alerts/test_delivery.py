@@ -25,11 +25,11 @@ from manager.monitoring.alerts.rules import alert_of
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
 from shoal.common.aio.dedicated_thread import Lookups
-from shoal.model.alerts import AlertChannel, AlertSettings
 from shoal.model.api.alerts import ChannelSpec
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.problems.alerts import AlertChannel, AlertSettings
 from shoal.model.spec.cluster import NAME_LABEL
 from tests.builders import START, make_cluster, make_node, tables
 from tests.http_receiver import http_receiver

@@ -20,7 +20,7 @@ from agent.images.platforms import Platform
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.container import ContainerConfig
 from tests.unit.agent.images.crafting import entry, pieces, tar
 

@@ -19,7 +19,7 @@ from proto.buildkit import filesync_pb2_grpc
 from shoal.cli.build import file_service
 from shoal.cli.build.connections import session_server
 from shoal.common.clock import SystemClock
-from shoal.model.build_protocol import DIFF_COPY_BATCHES
+from shoal.model.dockerfile.build_protocol import DIFF_COPY_BATCHES
 from shoal.model.errors import ClusterError
 
 pytestmark = pytest.mark.root

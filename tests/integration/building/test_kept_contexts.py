@@ -21,7 +21,7 @@ from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.runtime.oci.pidfd import boot_id
 from proto.buildkit.filesync_pb2 import Packet, Stat
 from shoal.common.clock import SystemClock
-from shoal.model.build_protocol import CHANGE_ID
+from shoal.model.dockerfile.build_protocol import CHANGE_ID
 from shoal.model.errors import ClusterError
 from shoal.model.formats.go_file_mode import DEVICE, DIRECTORY, FIFO, SOCKET, SYMLINK
 

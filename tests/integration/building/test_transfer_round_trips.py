@@ -14,7 +14,7 @@ from agent.build.buildkit.options import parse_options
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build import file_service
 from shoal.cli.build.connections import session_server
-from shoal.model.build_protocol import DIFF_COPY_BATCHES
+from shoal.model.dockerfile.build_protocol import DIFF_COPY_BATCHES
 from shoal.model.errors import InvalidArgument
 
 pytestmark = pytest.mark.root

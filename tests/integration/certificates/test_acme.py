@@ -38,8 +38,8 @@ from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict
 from shoal.model.ingress.certificates import Certificate, CertificateRenewal, Source
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import TakenPort
-from shoal.model.public_addresses import NodeAddresses
 from shoal.model.states import NodeState
 from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.builders import make_node

@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
-from shoal.cli.apps.bind_file_notices import code_notices, scan_notices
-from shoal.cli.apps.bind_files import BindFiles
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.deploy.bind_file_notices import code_notices, scan_notices
+from shoal.cli.apps.deploy.bind_files import BindFiles
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
@@ -29,8 +29,13 @@ from shoal.cli.client.api import Client
 from shoal.cli.compose.relative_binds import hidden_paths
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.apps import DeployRequest
-from shoal.model.apps.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.files.project_binds import (
+    CONTAINER_USER,
+    MAX_CONTENT_BYTES,
+    BindRoot,
+    PathKind,
+)
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 from tests.project_files import commit_files, git, project_of, write_files

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.domain_flag import parse_domain_flags
+from shoal.cli.apps.deploy.domain_flag import parse_domain_flags
 from shoal.model.errors import InvalidArgument
 from tests.project_files import project_of
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.review_files import private_patterns
+from shoal.cli.apps.deploy.review_files import private_patterns
 from shoal.cli.binds.scan import scan_root
 from shoal.cli.build.file_listing import FileFilter
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
-from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.files.project_binds import BindRoot
 
 COMPOSE = """\
 services: {web: {build: ., secrets: [key], volumes: ["./data:/data"]}}

@@ -6,14 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli.__main__ import build_parser, main
-from shoal.cli.apps import deploy, ps
-from shoal.cli.apps.canary_decision import aborted, decide
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps import ps
+from shoal.cli.apps.canary.decision import aborted, decide
+from shoal.cli.apps.deploy import command as deploy
 from shoal.cli.apps.last_rollout import print_last_rollout
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.common.clock import SystemClock
-from shoal.model.api.apps import (
+from shoal.model.api.apps.canaries import CanaryDecision, CanaryOptions, CanaryStatus
+from shoal.model.api.apps.deploys import (
     AppStatus,
     DeployEvent,
     DeployRequest,
@@ -22,9 +24,8 @@ from shoal.model.api.apps import (
     ServiceStatus,
     Verdict,
 )
-from shoal.model.api.canaries import CanaryDecision, CanaryOptions, CanaryStatus
-from shoal.model.api.rollouts import RolloutStatus, RolloutStep
-from shoal.model.api.shoal_routes import APP_DEPLOY, CANARY_ABORT, CANARY_PROMOTE
+from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
+from shoal.model.api.routes.shoal_routes import APP_DEPLOY, CANARY_ABORT, CANARY_PROMOTE
 from shoal.model.canary.records import RequestCounts
 from shoal.model.errors import FailedPrecondition
 from tests.integration.client import test_rollout
@@ -258,7 +259,9 @@ async def test_failure_of_an_unwatched_rollout_is_shown(client, router, capsys):
 def test_plain_progress_has_a_canary_s_counts_every_few_seconds(capsys, monkeypatch):
     display = PlainDisplay()
     for second in range(9):
-        monkeypatch.setattr("shoal.cli.apps.display.monotonic", lambda second=second: second)
+        monkeypatch.setattr(
+            "shoal.cli.apps.progress.display.monotonic", lambda second=second: second
+        )
         detail = f"{10 if second < 7 else 50}%, new: 0 of {second} failed"
         display.update(Progress(kind="service", name="web", state="Canary", detail=detail))
     assert [line.split()[-2] for line in capsys.readouterr().err.splitlines()] == [

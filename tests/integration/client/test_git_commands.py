@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli import confirmation, subcommands
-from shoal.model.api.git_grants import GrantsStatus
-from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
+from shoal.model.api.apps.git_grants import GrantsStatus
+from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable

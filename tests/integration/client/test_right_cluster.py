@@ -5,8 +5,8 @@ import os
 import pytest
 
 from shoal.cli.__main__ import VERBS, build_parser, main
-from shoal.cli.apps import last_cluster
-from shoal.cli.apps.last_cluster import check_cluster
+from shoal.cli.apps.deploy import last_cluster
+from shoal.cli.apps.deploy.last_cluster import check_cluster
 from shoal.cli.backup.after_restore import conclude_restore
 from shoal.cli.client.command import connect_as_asked
 from shoal.cli.client.saved_clusters import (

@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from shoal.cli.apps import rollout as rollout_module
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
@@ -18,7 +18,7 @@ from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.apps import AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.api.apps.deploys import AppStatus, DeployEvent, DeployRequest, Verdict
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.git.jobs import DeployCommit

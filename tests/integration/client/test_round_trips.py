@@ -9,7 +9,7 @@ import pytest
 from shoal import __version__
 from shoal.cli.__main__ import main
 from shoal.common.engine_http.client import Exchange
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     API_VERSION,
     ApiVersions,
     AppStatus,

@@ -12,8 +12,8 @@ from manager.apps.services.spec_entries import container_of, environment_of
 from manager.operations.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions
-from shoal.model.api.app_settings import SecretsChange, Setting, VariablesChange
-from shoal.model.api.apps import DeployEvent, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
+from shoal.model.api.apps.settings import SecretsChange, Setting, VariablesChange
 from shoal.model.apps.records import ProjectOrigin
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 

@@ -14,9 +14,9 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.services.service_specs import with_replicas
 from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import FailedPrecondition

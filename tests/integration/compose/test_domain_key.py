@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
-from shoal.cli.apps.domain_flag import with_domains
+from shoal.cli.apps.deploy.domain_flag import with_domains
 from shoal.cli.compose.project import Project
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import DOMAIN_LABEL

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from shoal.model.api.apps import DeployRequest
-from shoal.model.apps.file_modes import LocalMode
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.files.file_modes import LocalMode
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import FILE_MODES
 from tests.integration.compose.settings_app import SettingsApp, with_app

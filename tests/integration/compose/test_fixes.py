@@ -9,8 +9,8 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import SingleChanges
 from manager.apps.history.versions import stored_versions
 from manager.operations.credentials import registry_auth_of
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.services import ServiceChange
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.services import ServiceChange
 from shoal.model.apps.versions import EDIT
 from shoal.model.defaults import replicas_of
 from shoal.model.errors import Conflict, Unavailable

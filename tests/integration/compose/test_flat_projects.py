@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.model.api.app_settings import SettingsList
+from shoal.model.api.apps.settings import SettingsList
 from shoal.model.errors import FailedPrecondition
 from tests.integration.compose.settings_app import SettingsApp, _loaded, with_app
 

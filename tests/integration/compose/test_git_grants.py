@@ -21,9 +21,10 @@ from manager.state.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller
 from shoal.common.engine_http.error_responses import response_to
 from shoal.model.access.image_names import NameChanges
-from shoal.model.api.apps import UpdateRequest
-from shoal.model.api.host_paths import PathKind
-from shoal.model.api.shoal_routes import APP_DEPLOY
+from shoal.model.api.apps.deploys import UpdateRequest
+from shoal.model.api.node_checks.host_paths import PathKind
+from shoal.model.api.routes.shoal_routes import APP_DEPLOY
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound, PermissionDenied
@@ -31,7 +32,6 @@ from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitSource
-from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.snapshot_content import SnapshotContent
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp

@@ -12,10 +12,10 @@ from manager.apps.history.edits_outside_files import edits_of
 from manager.apps.history.versions import next_version, stored_versions
 from manager.apps.services.spec_entries import with_container
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.app_lifecycle import RunRequest
-from shoal.model.api.apps import DeployRequest
-from shoal.model.apps.journal import SpecJournal
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.lifecycle import RunRequest
+from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.spec.task import ContainerSpec, TaskSpec

@@ -12,8 +12,8 @@ from manager.apps.commands.editor import Editor
 from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Edit
 from shoal.cli.compose.project import Project
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.apps.files.compose_files import ComposeFiles
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.task import ContainerSpec

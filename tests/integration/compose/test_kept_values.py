@@ -7,7 +7,7 @@ from manager.apps.render.values import restored_spec
 from manager.apps.services.service_specs import resolved
 from manager.apps.services.spec_entries import container_of
 from manager.operations.secrets_and_configs import secret_bytes
-from shoal.model.api.app_settings import SecretsChange
+from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import TaskStatus
 from shoal.model.spec.secrets_and_configs import PayloadSpec

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
-from shoal.model.apps.member_groups import member_groups
-from shoal.model.apps.member_label import declared_group
+from shoal.model.apps.members.groups import member_groups
+from shoal.model.apps.members.label import declared_group
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_domain_key import compose, load

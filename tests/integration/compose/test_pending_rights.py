@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.app_settings import VariablesChange
+from shoal.model.api.apps.settings import VariablesChange
 from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.integration.compose.settings_app import SettingsApp, with_app

@@ -28,18 +28,19 @@ from manager.automation.review_apps.requests import claim_review
 from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
 from manager.operations.secrets_and_configs import secret_bytes
+from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
 from shoal.cli.apps.project_folder import ProjectFolder
-from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import Role
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.records import AppUser
-from shoal.model.api.app_settings import SecretsChange, VariablesChange
-from shoal.model.api.apps import AppRemoval, DeployRequest
+from shoal.model.api.apps.deploys import AppRemoval, DeployRequest
+from shoal.model.api.apps.review_apps import ReviewRequest
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
-from shoal.model.api.review_apps import ReviewRequest
 from shoal.model.apps.records import Commit
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import endpoint_of, mounts_in
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied
@@ -47,7 +48,6 @@ from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name, review
 from shoal.model.git.sources import GitBranch
 from shoal.model.ingress.routes import urls_of
 from shoal.model.states import NodeState
-from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.locations import OutdatedCopy
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
 from tests.unit.manager.api.manager_api import WORKER

@@ -10,7 +10,7 @@ from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.start import Start
 from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus

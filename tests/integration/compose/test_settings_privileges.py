@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.app_settings import SecretsChange, VariablesChange
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.errors import PermissionDenied
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_stored_secrets import (

@@ -7,7 +7,7 @@ from manager.apps.history.history_store import read_history
 from manager.operations.store_quota import growth_of
 from manager.orchestration.updates.journal_entries import KEPT_ENTRIES, entries_of
 from manager.store.draft import Draft
-from shoal.model.apps.journal import SpecJournal
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.changes import Create, Delete, Group
 from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import behind, deploy, docker_update, scale, web

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.app_settings import SecretsChange
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec

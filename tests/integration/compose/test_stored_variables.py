@@ -7,12 +7,12 @@ import pytest
 from manager.apps.history.versions import stored_versions
 from manager.operations.wait_until import wait_until
 from manager.store.codec import encode_object
-from shoal.model.api.app_settings import VariablesChange
-from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.api.apps.settings import VariablesChange
+from shoal.model.apps.files.compose_files import ComposeFiles
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
-from shoal.model.template import Context, expand
+from shoal.model.services.template import Context, expand
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP, project
 

@@ -9,8 +9,8 @@ from manager.apps.history.stored_compose_files import file_changes, read_files
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
-from shoal.model.api.services import ServiceChange
-from shoal.model.apps.compose_files import app_owner
+from shoal.model.api.apps.services import ServiceChange
+from shoal.model.apps.files.compose_files import app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete

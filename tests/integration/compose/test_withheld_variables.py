@@ -21,10 +21,10 @@ from manager.operations.services import ServiceUpdate
 from manager.operations.wait_until import wait_until
 from manager.store.kv import NoSpace, Put
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.app_settings import VariablesChange
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.new_apps import NewApp
-from shoal.model.api.services import Source
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.new_apps import NewApp
+from shoal.model.api.apps.services import Source
+from shoal.model.api.apps.settings import VariablesChange
 from shoal.model.apps.settings import withheld_value
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied

@@ -17,7 +17,7 @@ from agent.images.on_disk.settings import ImageSettings
 from agent.images.project_files import holds_project_files, store_files, unpacked_files
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
-from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, is_uploaded
+from shoal.model.apps.files.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied, ResourceExhausted
 from tests.integration.images.signing import REJECT, write_policy
 from tests.integration.images.test_trust import opened

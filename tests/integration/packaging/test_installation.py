@@ -14,15 +14,15 @@ import pytest
 import typing_extensions
 from msgspec.structs import replace
 
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
-from shoal.cli.cluster.host_facts import read_facts
-from shoal.cli.cluster.installation import Installer, install_hosts
-from shoal.cli.cluster.package_source import choose_source
+from shoal.cli.cluster.installation.host_facts import read_facts
+from shoal.cli.cluster.installation.installer import Installer, install_hosts
+from shoal.cli.cluster.installation.package_source import choose_source
 from shoal.cli.cluster.progress import HostProgress
-from shoal.common.host.debian_archive import unpack_packages
 from shoal.common.host.own_files import PACKAGE_CACHE, ROOT
-from shoal.model.api.apps import Progress
+from shoal.common.host.programs.debian_archive import unpack_packages
+from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import FailedPrecondition, PermissionDenied
 from tests.integration.client.ssh_server import needs_sshd
 from tests.integration.packaging.small_packages import (
@@ -77,7 +77,7 @@ class Rows(PlainDisplay):
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ScratchSystem]:
     laptop = Laptop(tmp_path / "laptop")
     laptop.use(monkeypatch)
-    monkeypatch.setattr("shoal.cli.cluster.package_source.built_packages", list)
+    monkeypatch.setattr("shoal.cli.cluster.installation.package_source.built_packages", list)
     with scratch_system(Path("/"), tmp_path / "a", systemd=False) as started:
         started.run(_MAKE_BARE)
         laptop.add_system("a", started)
@@ -197,7 +197,7 @@ async def test_replication_step_waits_for_apts_lock(system, host, tmp_path) -> N
 async def test_replication_step_is_shown_and_ends_at_its_limit(
     system, host, tmp_path, monkeypatch, capsys
 ) -> None:
-    monkeypatch.setattr("shoal.cli.cluster.installation._REPLICATION_SECONDS", 1)
+    monkeypatch.setattr("shoal.cli.cluster.installation.installer._REPLICATION_SECONDS", 1)
     system.run("touch /run/silent")
     await install(host, small_package(tmp_path, NATIVE), rows := Rows())
     states = [row.state for row in rows.seen if "replicated volumes" in row.detail]

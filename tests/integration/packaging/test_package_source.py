@@ -9,11 +9,11 @@ import pytest
 
 from shoal import __version__
 from shoal.cli.client.api import Client
-from shoal.cli.cluster import package_source
-from shoal.cli.cluster.package_files import read_package
-from shoal.cli.cluster.package_source import choose_source
+from shoal.cli.cluster.installation import package_source
+from shoal.cli.cluster.installation.package_files import read_package
+from shoal.cli.cluster.installation.package_source import choose_source
 from shoal.common.host.own_files import pack_wheel, source_digest
-from shoal.model.api.shoal_routes import HOST_PACKAGE_DOWNLOAD
+from shoal.model.api.routes.shoal_routes import HOST_PACKAGE_DOWNLOAD
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from tests.integration.packaging.small_packages import SOURCE, serving_package, small_package
 

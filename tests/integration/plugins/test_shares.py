@@ -10,7 +10,7 @@ from agent.api.checks.host_paths import path_states
 from agent.plugins import mount_children
 from agent.plugins.shares import BoundPath, ShareNotMounted
 from shoal.common.linux import libc
-from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.api.node_checks.host_paths import PathKind, PathState
 from shoal.model.errors import Conflict
 from tests.containers import make_plugins, make_shares
 from tests.fuse import fuse_without_server, rclone_mount

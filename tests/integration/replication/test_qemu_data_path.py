@@ -18,7 +18,7 @@ from agent.replication.qemu.daemons import Daemon
 from agent.replication.qemu.qmp import Monitor
 from agent.replication.qemu.unix_sockets import connected
 from shoal.common.aio.child_processes import child_process
-from shoal.common.host.qemu_programs import find_qemu
+from shoal.common.host.programs.qemu_programs import find_qemu
 from shoal.common.linux.loop_devices import device_of
 from tests.contract.data_path_nodes import (
     SIZE,

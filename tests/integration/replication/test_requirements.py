@@ -10,10 +10,10 @@ import pytest
 from agent.replication import eligibility
 from agent.replication.eligibility import Eligibility
 from shoal.cli.sandbox import replication as sandbox_replication
-from shoal.common.host import qemu_programs, replication_support
-from shoal.common.host.qemu_download import download_qemu
-from shoal.common.host.qemu_programs import IMG, STORAGE_DAEMON, find_qemu
-from shoal.common.host.replication_support import run_self_test
+from shoal.common.host.programs import qemu_programs, replication_support
+from shoal.common.host.programs.qemu_download import download_qemu
+from shoal.common.host.programs.qemu_programs import IMG, STORAGE_DAEMON, find_qemu
+from shoal.common.host.programs.replication_support import run_self_test
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition

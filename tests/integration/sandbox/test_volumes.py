@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.host.qemu_programs import find_qemu
+from shoal.common.host.programs.qemu_programs import find_qemu
 from tests.e2e.cluster import ROOT
 from tests.integration.sandbox.test_sandbox import (  # noqa: F401 - fixtures
     Sandbox,

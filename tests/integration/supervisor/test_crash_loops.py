@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.cluster.host_facts import parse_facts
+from shoal.cli.cluster.installation.host_facts import parse_facts
 from shoal.common.host.daemon_problems import crashing_daemons
 from tests.integration.supervisor.running import RunningHost, host
 from tests.integration.supervisor.test_supervision import etcd_command

@@ -18,7 +18,7 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ingress.api import IngressSpec

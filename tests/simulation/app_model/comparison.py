@@ -7,7 +7,7 @@ from operator import methodcaller
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import is_stopped
 from shoal.model.access.records import AppUser
-from shoal.model.api.git_sources import LIVE, BranchState
+from shoal.model.api.apps.git_sources import LIVE, BranchState
 from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState, UpdateState

@@ -7,7 +7,7 @@ from functools import partial
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.replicas import is_asleep
 from manager.state.view import is_stopped
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.git.sources import GitBranch
 from shoal.model.states import TaskState
 from tests.simulation.app_model import invariants

@@ -10,7 +10,7 @@ import msgspec
 
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.simulation.app_model.specs import JOBS, STACK, Shape
 

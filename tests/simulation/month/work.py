@@ -5,11 +5,11 @@ import asyncio
 import msgspec
 
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
-from shoal.model.api.apps import DeployEvent
+from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.api.repositories import Retention
-from shoal.model.api.shoal_routes import BACKUP_SCHEDULE, VOLUME_BACKUPS_SELECT
+from shoal.model.api.routes.shoal_routes import BACKUP_SCHEDULE, VOLUME_BACKUPS_SELECT
 from shoal.model.api.volume_backups import VolumeSelection
-from shoal.model.backup import ScheduleRequest, ScheduleSpec
+from shoal.model.cluster_backups import ScheduleRequest, ScheduleSpec
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.shoal_labels import JOB_SCHEDULE, UPDATE_SCHEDULE

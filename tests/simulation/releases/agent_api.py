@@ -11,7 +11,7 @@ from typing_extensions import override
 from manager.agents.connector import AgentConnection
 from shoal import __version__
 from shoal.common.clock import monotonic
-from shoal.model.api.shoal_routes import CANARY_PROBE
+from shoal.model.api.routes.shoal_routes import CANARY_PROBE
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.ingress.probes import ProbeStatuses

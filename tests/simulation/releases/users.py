@@ -13,8 +13,8 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.removal import AppRemover
 from manager.apps.commands.stop import Stop
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.apps import DeployEvent, DeployRequest, RollbackRequest, Verdict
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import DeployEvent, DeployRequest, RollbackRequest, Verdict
 from shoal.model.assignment import AssignedTask
 from shoal.model.canary.records import Canary
 from shoal.model.errors import ClusterError

@@ -10,8 +10,8 @@ from typing_extensions import override
 
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.assignment import AssignedTask
 from tests.doubles.fake_controller import Behaviour, ContainerEvent
 from tests.simulation.components import REAL

@@ -21,7 +21,7 @@ from agent.replication.node_copies import NodeCopies
 from agent.replication.peers import PeerRequest
 from agent.replication.saved_state import SavedState
 from shoal.model.assignment import AssignedVolumes
-from shoal.model.backup import HostState
+from shoal.model.cluster_backups import HostState
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import AssignedReplication

@@ -10,8 +10,8 @@ from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.kv import KV, Prefix
-from shoal.model.backup import HostState
 from shoal.model.changes import Group
+from shoal.model.cluster_backups import HostState
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo
 from tests.doubles.seeded_ids import SeededIds

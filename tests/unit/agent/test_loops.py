@@ -16,7 +16,7 @@ from agent.loops import BrokenBuild, Loop, LoopRunner
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.host.package_builds import PREVIOUS
+from shoal.common.host.service.package_builds import PREVIOUS
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.supervisor.crash_record import CrashRecord
 from shoal.supervisor.new_build.verdict import Judge, Observation, Service, Verdict

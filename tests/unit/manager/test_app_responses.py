@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from manager.api.gateway.app_responses import confine
 from manager.store.tables import Tables
-from shoal.model.api import docker_routes
+from shoal.model.api.routes import docker_routes
 
 TOKEN = {"splunk-token": "t0ken"}
 MASKED = {"splunk-token": "xxxxx"}

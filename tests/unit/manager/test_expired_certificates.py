@@ -44,8 +44,8 @@ from shoal.common.random_values import random_bytes
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied, Unauthenticated
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeSession
+from shoal.model.problems.wrong_clocks import ClockSkew
 from shoal.model.spec.node import NodeSpec
-from shoal.model.wrong_clocks import ClockSkew
 from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store
 from tests.unit.shoal.common.trusted import FixedClock, Trust
 

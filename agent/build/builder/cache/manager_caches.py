@@ -21,7 +21,7 @@ from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from agent.images.store import ImageStore
-from shoal.model.api.shoal_routes import BUILD_STEP_ALLOW
+from shoal.model.api.routes.shoal_routes import BUILD_STEP_ALLOW
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference

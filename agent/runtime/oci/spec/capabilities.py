@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
-from shoal.model.linux import CAPABILITIES, DEFAULT_CAPABILITIES, capability
+from shoal.model.services.linux import CAPABILITIES, DEFAULT_CAPABILITIES, capability
 
 
 def capabilities(

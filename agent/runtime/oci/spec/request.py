@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from shoal.model.container import ContainerConfig, HostConfig
-from shoal.model.linux import CAPABILITIES
+from shoal.model.services.linux import CAPABILITIES
 
 
 class User(msgspec.Struct, frozen=True, kw_only=True):

@@ -38,13 +38,13 @@ from manager.store.tables import Tables, tables_of
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.engine_http.masking import masked_volume_options
+from shoal.common.engine_http.response_masking import masked_volume_options
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import DeployRequest, RollbackRequest
+from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
+from shoal.model.api.apps.services import AppEdit, Preview, Source
 from shoal.model.api.problems import Request
-from shoal.model.api.services import AppEdit, Preview, Source
-from shoal.model.apps.compose_files import WrittenProject, service_owner
+from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.files.compose_files import WrittenProject, service_owner
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Group

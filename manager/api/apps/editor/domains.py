@@ -13,8 +13,8 @@ from manager.apps.plan.node_versions import require_new_managers, require_new_no
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.domains import DashboardDomainRequest, DomainChange, DomainStatus
+from shoal.model.api.apps.domains import DashboardDomainRequest, DomainChange, DomainStatus
+from shoal.model.api.routes import shoal_routes
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition
 

@@ -18,9 +18,9 @@ from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import DeployEvent
-from shoal.model.api.new_apps import NewApp, NewAppPreview
+from shoal.model.api.apps.deploys import DeployEvent
+from shoal.model.api.apps.new_apps import NewApp, NewAppPreview
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Conflict
 
 

@@ -13,8 +13,8 @@ from manager.apps.services.service_risks import service_risks
 from manager.operations.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.services import SecretChange, ServiceChange
+from shoal.model.api.apps.services import SecretChange, ServiceChange
+from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Service

@@ -11,8 +11,8 @@ from manager.apps.history.settings import SECRET, VARIABLE
 from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.app_settings import SecretsChange, VariablesChange
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
+from shoal.model.api.routes import shoal_routes
 from shoal.model.capabilities import Capability
 
 

@@ -18,9 +18,9 @@ from manager.apps.intents.kinds import ChangeSettings, ChangeValues
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.response_check import DOMAIN_SECONDS
 from shoal.common.engine_http.call import Call
-from shoal.model.api.app_settings import SettingsChange
-from shoal.model.api.apps import DeployEvent
-from shoal.model.api.domains import DomainChange
+from shoal.model.api.apps.deploys import DeployEvent
+from shoal.model.api.apps.domains import DomainChange
+from shoal.model.api.apps.settings import SettingsChange
 
 
 class SettingsRollouts:

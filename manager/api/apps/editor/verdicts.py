@@ -33,13 +33,8 @@ from shoal.common.deploy_checks.verification import unanswered_services
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
-from shoal.model.api import shoal_routes
-from shoal.model.api.apps import (
-    AppStatus,
-    Progress,
-    ServiceFailure,
-    Verdict,
-)
+from shoal.model.api.apps.deploys import AppStatus, Progress, ServiceFailure, Verdict
+from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.ingress.api import IngressSpec

@@ -9,8 +9,8 @@ from manager.api.engine.wire.nodes import tls_json
 from manager.operations.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Node
+from shoal.model.problems.store_usage import StoreUsage, store_warning
 from shoal.model.states import NodeRole
-from shoal.model.store_usage import StoreUsage, store_warning
 
 TWO_MANAGERS = (
     "WARNING: Running Swarm in a two-manager configuration. This configuration provides"

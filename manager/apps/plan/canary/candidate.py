@@ -7,7 +7,7 @@ from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from shoal.model import run_options, shoal_labels
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.names import SERVICE_NAME_LENGTH
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.canary.settings import canary_settings

@@ -28,7 +28,7 @@ from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from manager.store.tables import Tables
 from shoal.common.clock import monotonic
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings

@@ -7,8 +7,8 @@ import structlog
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.databases.findings import Place
 from manager.state.view import is_lost
-from shoal.model.api.image_launch import ImageLaunch
-from shoal.model.api.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
+from shoal.model.api.node_checks.image_launch import ImageLaunch
+from shoal.model.api.routes.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

@@ -9,10 +9,10 @@ from manager.apps.plan.planner import DeployPlan
 from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.versions import short_name
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import CHECK_DATA, is_on
-from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore
 
 
 def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> DeployPlan:

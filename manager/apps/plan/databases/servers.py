@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from shoal.model.api.image_launch import ImageLaunch
+from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.host_paths import is_within
 from shoal.model.spec.task import ContainerSpec
 

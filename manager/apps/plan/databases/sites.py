@@ -16,10 +16,10 @@ from shoal.model.defaults import mounts_in
 from shoal.model.host_paths import is_within
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
+from shoal.model.services.task_context import context_of_slot
+from shoal.model.services.template import expand_container
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.task_context import context_of_slot
-from shoal.model.template import expand_container
 from shoal.model.volumes.data_mounts import storage_of
 from shoal.model.volumes.locations import VolumeClaim
 

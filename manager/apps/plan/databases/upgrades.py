@@ -17,16 +17,16 @@ from manager.state.data_locks import check_unlocked
 from manager.state.member_groups import group_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.data_upgrades import UPGRADE_COMMAND, DataSwitch
+from shoal.model.apps.data_work import rollback_command
 from shoal.model.apps.risks import RiskKind, RiskyChange, update_risks
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas
-from shoal.model.data_work import rollback_command
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import COPIES
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.copies_label import labelled_volumes
 
 _BY_HAND = (

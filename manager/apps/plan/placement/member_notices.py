@@ -11,8 +11,8 @@ from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, adopted_volumes
-from shoal.model.apps.member_groups import MemberGroup
-from shoal.model.apps.member_label import CLUSTER_KEY, NO_GROUP
+from shoal.model.apps.members.groups import MemberGroup
+from shoal.model.apps.members.label import CLUSTER_KEY, NO_GROUP
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID

@@ -16,7 +16,7 @@ from manager.orchestration.tasks.slots import compare_specs
 from manager.state.member_groups import groups_of_specs
 from manager.state.view import View, creation_order
 from manager.state.writer_handover import has_started
-from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.apps.members.groups import MemberGroup
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID

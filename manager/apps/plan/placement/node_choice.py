@@ -12,7 +12,7 @@ from manager.apps.plan.placement.room import Room
 from manager.orchestration.scheduler.port_nodes import is_single_with_ports
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
-from shoal.model.apps.member_groups import stem
+from shoal.model.apps.members.groups import stem
 from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

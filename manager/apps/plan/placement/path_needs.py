@@ -11,7 +11,7 @@ from manager.apps.plan.placement.members import Member, nodes_using
 from manager.orchestration.scheduler.path_pins import pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.state.view import View
-from shoal.model.api.host_paths import PathKind, PathState, PathSurvey
+from shoal.model.api.node_checks.host_paths import PathKind, PathState, PathSurvey
 from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import HostConfig

@@ -27,7 +27,7 @@ from manager.apps.services.mount_summary import SUBJECTS, PathLine, merged_lines
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.tables import Tables
-from shoal.model.api.host_paths import PathSurvey
+from shoal.model.api.node_checks.host_paths import PathSurvey
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.port_addresses import AddressSurvey
 from shoal.model.apps.versions import short_name

@@ -18,18 +18,18 @@ from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View, adopted_volumes
-from shoal.model.api.host_paths import PathSurvey
+from shoal.model.api.node_checks.host_paths import PathSurvey
 from shoal.model.apps.port_addresses import AddressState, AddressSurvey, node_addresses
 from shoal.model.apps.versions import short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, ingress_ports, is_global, is_on_host_network
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
-from shoal.model.hidden_clients import hidden_client_warnings
 from shoal.model.host_paths import concurrent_tasks, is_spread
-from shoal.model.linux import capability
+from shoal.model.problems.hidden_clients import hidden_client_warnings
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.run_options import run_options, with_run_options
+from shoal.model.services.linux import capability
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.spec.service import ServiceSpec
 

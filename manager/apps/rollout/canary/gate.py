@@ -19,7 +19,7 @@ from manager.orchestration.updates.canary_ends import in_phase
 from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import canary_settings
 from shoal.model.changes import Change, Create, Delete, Group, Update

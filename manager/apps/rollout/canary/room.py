@@ -4,7 +4,7 @@ from manager.state.node_fit.nodeinfo import Load
 from manager.state.view import View
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.objects import Node, Task
-from shoal.model.resources import NOTHING_RESERVED, missing_resource, reservations_of
+from shoal.model.services.resources import NOTHING_RESERVED, missing_resource, reservations_of
 from shoal.model.stored_causes import Why, parse_cause
 
 

@@ -8,7 +8,7 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.reporting.overlap_hint import with_overlap_hint
 from manager.state.serving import count_tasks
 from manager.state.view import View
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, FailedTask
 from shoal.model.canary.settings import Judged, canary_settings

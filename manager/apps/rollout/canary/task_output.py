@@ -5,7 +5,7 @@ import msgspec
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.state.view import View
 from shoal.common.engine_http.client_request import build_target
-from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
+from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.canary.records import FailedTask
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID

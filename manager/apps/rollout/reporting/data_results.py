@@ -10,8 +10,8 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.version_backups import backups_of
 from manager.state.data_locks import way_out, work_of
 from manager.state.view import View
-from shoal.model.api.apps import Progress
-from shoal.model.data_work import (
+from shoal.model.api.apps.deploys import Progress
+from shoal.model.apps.data_work import (
     DEPLOY_WAIT,
     ROLLBACK_RUN,
     BackupRule,

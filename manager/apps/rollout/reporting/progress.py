@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Iterable
 
 from shoal.common.clock import monotonic
-from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress
+from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress
 
 Send = Callable[[DeployEvent], Awaitable[None]]
 

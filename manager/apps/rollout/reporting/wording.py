@@ -5,7 +5,7 @@ from manager.apps.services.service_watch import Look
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
-from shoal.model.api.apps import Progress, ServiceFailure
+from shoal.model.api.apps.deploys import Progress, ServiceFailure
 from shoal.model.defaults import job_schedule, runs_in_utc
 from shoal.model.objects import Service
 from shoal.model.rollouts import Phase, Trouble

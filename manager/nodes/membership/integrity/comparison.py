@@ -16,7 +16,7 @@ from manager.store.kv import Member
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.quorum import StoreDigest
-from shoal.model.api.shoal_routes import HOST_STORE_DIGEST
+from shoal.model.api.routes.shoal_routes import HOST_STORE_DIGEST
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 

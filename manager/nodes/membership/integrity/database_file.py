@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 from typing import BinaryIO, NamedTuple
 
-from shoal.common.host.raft_log_file import message_fields
+from shoal.common.host.programs.raft_log_file import message_fields
 
 _PAGE = struct.Struct("=QHHI")  # number, type, elements, further pages
 _META = struct.Struct("=IIIIQQQQQQ")

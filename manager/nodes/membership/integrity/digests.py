@@ -22,7 +22,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.store_socket import store_socket
 from shoal.model.api.quorum import StoreDigest
-from shoal.model.api.shoal_routes import HOST_STORE_DIGEST
+from shoal.model.api.routes.shoal_routes import HOST_STORE_DIGEST
 from shoal.model.errors import FailedPrecondition
 
 _BEHIND = "behind"

@@ -3,7 +3,7 @@
 from functools import cache
 from typing import BinaryIO
 
-from shoal.common.host.raft_log_file import log_records, message_fields
+from shoal.common.host.programs.raft_log_file import log_records, message_fields
 
 _METADATA, _ENTRY, _STATE, _CHECKSUM, _SNAPSHOT = range(1, 6)
 _SECTOR = 512

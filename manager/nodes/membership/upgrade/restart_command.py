@@ -21,13 +21,13 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import is_locked
 from shoal.common.host.release_files import check_release
-from shoal.common.host.systemd_unit import (
+from shoal.common.host.service.systemd_unit import (
     has_systemd,
     main_pid,
     require_root,
     unit_config,
 )
-from shoal.common.host.unit_restart import restart_unit
+from shoal.common.host.service.unit_restart import restart_unit
 from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition, Unavailable
 

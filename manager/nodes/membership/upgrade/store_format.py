@@ -11,7 +11,7 @@ from manager.store.memory import Memory
 from shoal import __version__
 from shoal.common.aio.background_loops import in_own_task
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.programs.etcd_known_bugs import find_version
 from shoal.common.host.release_files import newest_format, save_member_format
 from shoal.model.errors import ClusterError
 from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_format

@@ -2,8 +2,8 @@ from pathlib import Path
 
 from agent.audit.actions import action_of
 from agent.audit.host_log import FILE_BYTES, HostLog
-from shoal.model.api.route import ADMIN, Route
-from shoal.model.audit import SHOAL, Entry, Selection
+from shoal.model.access.audit import SHOAL, Entry, Selection
+from shoal.model.api.routes.route import ADMIN, Route
 from tests.builders import at
 
 

@@ -16,7 +16,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
 

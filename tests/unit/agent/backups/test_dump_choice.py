@@ -14,8 +14,8 @@ from agent.backups.dump_choice import (
     unmet_labels,
 )
 from agent.engine.records import MountPoint
+from shoal.model.backups.volume_jobs import DumpSource
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volume_jobs import DumpSource
 from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat
 

@@ -1,12 +1,12 @@
 """The container that loads a dump is the service's, cut off from everything that runs."""
 
 from agent.backups.loading_container import loading_request
-from shoal.model.apps.project_binds import TRACKED_LABEL
+from shoal.model.apps.files.project_binds import TRACKED_LABEL
 from shoal.model.assignment import AssignedTask
+from shoal.model.backups.volume_jobs import DumpLoader
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.volume_jobs import DumpLoader
 
 
 def request_for(*mounts: Mount, **fields):

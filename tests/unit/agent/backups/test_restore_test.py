@@ -14,10 +14,10 @@ from agent.backups.isolation import isolated
 from agent.backups.loading_container import loading_request
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.backup.restic import ResticError
-from shoal.model import volume_jobs
 from shoal.model.access.privileges import of_host_config
-from shoal.model.apps.project_binds import TRACKED_LABEL
+from shoal.model.apps.files.project_binds import TRACKED_LABEL
 from shoal.model.assignment import AssignedTask
+from shoal.model.backups import volume_jobs
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.spec.task import ContainerSpec, Limit, ResourceRequirements

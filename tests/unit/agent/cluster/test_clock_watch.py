@@ -12,7 +12,7 @@ from shoal.common.clock import monotonic
 from shoal.common.cluster.join_wire import ClockAnswer
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.errors import Unavailable
-from shoal.model.wrong_clocks import ClockSkew
+from shoal.model.problems.wrong_clocks import ClockSkew
 
 
 @pytest.mark.parametrize(

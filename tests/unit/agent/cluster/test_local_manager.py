@@ -21,7 +21,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.model.assignment import Assignments, Stamp
-from shoal.model.backup import HostState
+from shoal.model.cluster_backups import HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.spec.cluster import (

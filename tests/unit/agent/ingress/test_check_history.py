@@ -8,7 +8,7 @@ from agent.ingress.check_history import (
     CheckHistory,
 )
 from agent.network.connections.half_open import Answer
-from shoal.model.api.ingress_checks import Step
+from shoal.model.api.node_checks.ingress_checks import Step
 from tests.builders import at
 
 TASK, PORT = Check(Step.TASK, "10.0.0.2", 80), Check(Step.PORT, port=443)

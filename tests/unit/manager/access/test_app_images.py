@@ -9,8 +9,8 @@ from manager.access.app_images import ImageRights
 from shoal.common.clock import SystemClock
 from shoal.model.errors import Unavailable
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import ManagerInfo
-from shoal.model.restarts import NodeRestart
 from shoal.model.states import NodeRole
 from tests.builders import at, make_node, tables
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.common.engine_http.callers import CALLER, encode_caller
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryMode, CanaryPhase
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.stack_labels import APP_LABEL

@@ -13,11 +13,11 @@ from manager.store.kv import Put
 from shoal.common.clock import SystemClock
 from shoal.model.changes import Create, Update
 from shoal.model.ids import NodeID, TaskID
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import ContainerStatus, Service, Task, TaskStatus
-from shoal.model.restarts import NodeRestart
+from shoal.model.problems.store_usage import StoreUsage
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState, TaskState
-from shoal.model.store_usage import StoreUsage
 from tests.builders import make_service
 from tests.unit.manager.api.manager_api import (
     MANAGER2,

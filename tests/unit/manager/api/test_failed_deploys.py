@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.version_ledger import AppLedger
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import manager_api
 

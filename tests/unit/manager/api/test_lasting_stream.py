@@ -1,7 +1,7 @@
 """A change of settings is rolled out even if its client left while it was being stored."""
 
 from manager.api.apps.editor.settings_rollout import lasting_stream
-from shoal.model.api.apps import DeployEvent
+from shoal.model.api.apps.deploys import DeployEvent
 
 
 class LeftCall:

@@ -16,7 +16,7 @@ from manager.store.codec import encode
 from manager.store.kv import Put
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import CALLER, encode_caller
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitSource
 from shoal.model.objects import ManagerInfo, Node, TaskStatus

@@ -12,7 +12,7 @@ from shoal.cli.client.api import Client
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
+from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.errors import Unavailable
 from shoal.model.logs.search import LogEntry, LogPage, LogSearch
 from tests.unit.manager.api.manager_api import WORKER, manager_api

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from manager.volumes.replication.conversion import PlainVolume, plan_replication
 from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.replicated_volumes import ReplicateRequest
-from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import ClusterError
 from shoal.model.replication.records import Phase, ReplicatedVolume

@@ -3,9 +3,9 @@
 from pathlib import Path
 
 from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.image_names import NameChanges
-from shoal.model.api import shoal_routes
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.api.routes import shoal_routes
 from tests.unit.manager.api.manager_api import manager_api
 
 DEPLOYER = {CALLER: encode_caller(Caller(kind=CallerKind.PERSON, name="ci", role="deployer"))}

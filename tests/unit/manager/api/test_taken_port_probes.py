@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from manager.ingress.service_probes import with_taken_ports
 from shoal.common.deploy_checks.answers import failed_probes
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.objects import NodeDescription, TakenPort
 from tests.unit.manager.api.manager_api import ME, WORKER, node_of
 

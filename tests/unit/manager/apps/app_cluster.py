@@ -26,16 +26,16 @@ from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
 from shoal import __version__
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     DeployEvent,
     DeployRequest,
     PlannedChange,
     RollbackRequest,
     Verdict,
 )
-from shoal.model.api.shoal_routes import TAG_DIGEST
-from shoal.model.api.tag_lookups import PresentTag
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.node_checks.tag_lookups import PresentTag
+from shoal.model.api.routes.shoal_routes import TAG_DIGEST
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of

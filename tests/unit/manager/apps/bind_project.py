@@ -11,8 +11,8 @@ from manager.apps.commands.deployer import Deployer
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
-from shoal.model.api.apps import DeployRequest, Plan, Verdict
-from shoal.model.apps.project_binds import (
+from shoal.model.api.apps.deploys import DeployRequest, Plan, Verdict
+from shoal.model.apps.files.project_binds import (
     BindRoot,
     Content,
     LocalBind,
@@ -22,7 +22,7 @@ from shoal.model.apps.project_binds import (
     image_name,
     seed_images,
 )
-from shoal.model.apps.sent_files import EditReport
+from shoal.model.apps.files.sent_files import EditReport
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.container import Mount
 from shoal.model.defaults import mounts_in

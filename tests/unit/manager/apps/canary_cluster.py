@@ -13,7 +13,7 @@ from manager.ingress.traefik_service import CAPABLE_LABEL
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
-from shoal.model.api.apps import DeployEvent, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of

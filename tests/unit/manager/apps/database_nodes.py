@@ -5,8 +5,8 @@ from urllib.parse import parse_qsl
 from msgspec.json import encode
 from msgspec.structs import replace
 
-from shoal.model.api.image_launch import ImageLaunch
-from shoal.model.api.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
+from shoal.model.api.node_checks.image_launch import ImageLaunch
+from shoal.model.api.routes.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
 from shoal.model.host_paths import is_within
 
 HOME = "/var/lib/postgresql"

@@ -6,7 +6,7 @@ from urllib.parse import parse_qs, urlsplit
 from manager.dispatcher.assignments.host_binds import with_host_binds
 from manager.state.view import View
 from manager.store.codec import encode
-from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.api.node_checks.host_paths import PathKind, PathState
 from shoal.model.apps.port_addresses import AddressState, node_addresses
 from shoal.model.assignment import AssignedTask
 from shoal.model.errors import Unavailable

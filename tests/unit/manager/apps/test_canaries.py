@@ -10,9 +10,9 @@ from manager.operations.services import ServiceUpdate
 from manager.store import keys
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.audit import SHOAL, Caller, CallerKind, Selection
+from shoal.model.access.audit import SHOAL, Caller, CallerKind, Selection
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
 from shoal.model.canary.settings import DURATION_LABEL, JUDGE_LABEL
 from shoal.model.changes import Update

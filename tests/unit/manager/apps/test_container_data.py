@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 from manager.apps.commands.deployer import Deployer
 from manager.apps.plan.container_data import restart_risks
 from manager.store.codec import encode
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.volumes.container_data import ContainerData, FoundData

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.state.keyed_changes import insert
 from manager.volumes import moves as volume_moves
-from shoal.model.api.app_lifecycle import CopyRequest
+from shoal.model.api.apps.lifecycle import CopyRequest
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update

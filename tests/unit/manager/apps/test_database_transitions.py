@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.apps.commands.deployer import Deployer
 from manager.apps.intents.kinds import DataSwap
 from manager.automation.scheduled_updates import controller
-from shoal.model.api.apps import DeployRequest, RollbackRequest
-from shoal.model.api.image_launch import ImageLaunch
+from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
+from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from tests.unit.manager.api.manager_api import describe

@@ -7,15 +7,15 @@ from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
 from manager.apps.intents.kinds import DataSwap
-from shoal.model.api.apps import RollbackRequest
-from shoal.model.api.image_launch import ImageLaunch
+from shoal.model.api.apps.deploys import RollbackRequest
+from shoal.model.api.node_checks.image_launch import ImageLaunch
+from shoal.model.backups.unfinished_restores import EmptyVolume, UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore, RestoreState
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.states import NodeState
-from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, RestoreState
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import APP, project, simulated

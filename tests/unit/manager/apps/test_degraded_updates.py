@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.updates.journal_entries import entries_of
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.apps.journal import Outcome
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.changes import Update
 from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project

@@ -5,7 +5,7 @@ import asyncio
 from msgspec.structs import replace
 
 from shoal.model.changes import Create, Update
-from shoal.model.restarts import NodeRestart
+from shoal.model.nodes.restarts import NodeRestart
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import app, hosts, node_named, service
 

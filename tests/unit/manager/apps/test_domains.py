@@ -14,11 +14,11 @@ from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.monitoring.problems.domains import unserved_domains
 from manager.store.tables import tables_of
 from shoal.common.compose.without_folder import KeptReader
-from shoal.model.api.app_settings import SettingsChange
-from shoal.model.api.apps import DeployEvent, Verdict
-from shoal.model.api.domains import DomainChange
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
+from shoal.model.api.apps.domains import DomainChange
+from shoal.model.api.apps.settings import SettingsChange
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import Commit
 from shoal.model.compose.domain_key import with_flag_domain
 from shoal.model.defaults import endpoint_of

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.host_paths import PathKind
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.node_checks.host_paths import PathKind
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Task
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated

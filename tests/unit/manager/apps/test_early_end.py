@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.audit.descriptions import describe
 from manager.orchestration.tasks.readiness import update_state
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.changes import Group, Update
 from shoal.model.objects import UpdateStatus
 from shoal.model.rollouts import AppRollout

@@ -7,7 +7,7 @@ import pytest
 
 from manager.apps.rollout import slow_starts
 from manager.orchestration.updates.journal_entries import entries_of
-from shoal.model.apps.journal import Outcome
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import EXIT, after, project, simulated

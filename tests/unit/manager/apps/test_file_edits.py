@@ -6,8 +6,12 @@ from msgspec.structs import replace
 
 from manager.admission.deployer_write_checks import StoreLimits
 from manager.apps.volumes.bind_mounts import Images
-from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, content_digest, file_images
-from shoal.model.apps.sent_files import EditReport, FileNames, SentFiles
+from shoal.model.apps.files.project_binds import (
+    MAX_KEPT_UNTRACKED_BYTES,
+    content_digest,
+    file_images,
+)
+from shoal.model.apps.files.sent_files import EditReport, FileNames, SentFiles
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
 

@@ -18,16 +18,16 @@ from manager.monitoring.problems.service_state import standing_of
 from manager.state.keyed_changes import put
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
-from shoal.model.api.apps import UpdateRequest
+from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.backups.volume_backups import AppRestore, RestoreState
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
-from shoal.model.volume_backups import AppRestore, RestoreState
 from shoal.model.volumes.locations import AnonymousVolumes, NodeVolumes, VolumeReport
 from tests.unit.manager.apps.app_cluster import APP, after, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import LOG_LINE, report_abilities, with_canaries

@@ -12,10 +12,10 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.history.releases import KEPT_VERSIONS
 from manager.apps.intents.kinds import ChangeValues
 from manager.operations.services import ServiceUpdate
-from shoal.cli.apps.canary_decision import aborted
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.app_settings import SettingsChange
-from shoal.model.api.canaries import CanaryOptions
+from shoal.cli.apps.canary.decision import aborted
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.apps.settings import SettingsChange
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of

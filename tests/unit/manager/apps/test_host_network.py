@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.states import TaskState

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.node_checks.host_paths import PathKind, PathState
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.apps.placement import AppPlacement
-from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import (
     FailedPrecondition,
     InvalidArgument,

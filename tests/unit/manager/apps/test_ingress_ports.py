@@ -11,7 +11,7 @@ from manager.apps.files.edits import converted
 from manager.apps.services.service_specs import with_network_names
 from manager.ingress.traefik_service import proxy_spec
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.defaults import endpoint_of, host_ports
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec

@@ -8,9 +8,9 @@ from manager.apps.compose.conversion import convert
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import endpoint_of
-from shoal.model.endpoint_options import DEFAULT_ROUTE, has_lan_route
 from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.run_options import address_ports
+from shoal.model.services.endpoint_options import DEFAULT_ROUTE, has_lan_route
 from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import report_abilities, turn_on_ingress

@@ -15,8 +15,8 @@ from manager.state.lifecycle.one_shots import is_on_probation
 from manager.store import activity_log, keys
 from manager.store.draft import Draft
 from manager.store.kv import DeleteRange
-from shoal.model.apps.journal import Outcome
 from shoal.model.apps.one_shot import ServiceUptime
+from shoal.model.apps.spec_journal import Outcome
 from shoal.model.changes import Create, Update
 from shoal.model.defaults import is_job
 from shoal.model.ids import NodeID

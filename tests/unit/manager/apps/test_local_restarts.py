@@ -6,7 +6,7 @@ from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
 from manager.state.lifecycle.local_restarts import local_restarts
 from manager.store.draft import Draft
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.assignment import AssignedTask, Assignments, LocalRestarts
 from shoal.model.changes import Create
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord

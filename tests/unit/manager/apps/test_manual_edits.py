@@ -10,7 +10,7 @@ import pytest
 
 from manager.apps.history.edits_outside_files import MAX_EDITS, undone_edits, with_edit
 from shoal.common.engine_http.callers import CALLER, encode_caller
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.objects import EPOCH
 from shoal.model.spec.service import ServiceSpec
 from tests.unit.manager.api.control_loop import assigned, control_loop

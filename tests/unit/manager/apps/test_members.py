@@ -13,7 +13,7 @@ from manager.apps.plan.planner import Planner
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.member_groups import groups_of_app
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.changes import Create, Update
 from shoal.model.objects import TaskStatus
 from shoal.model.shutdowns import MachineReport, NodeMachine

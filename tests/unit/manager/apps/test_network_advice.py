@@ -9,8 +9,8 @@ import pytest
 from manager.apps.commands.deployer import Deployer
 from manager.store.codec import encode
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.apps import DeployRequest, RollbackRequest
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.sidecars import owner_names

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.operations.services import ServiceUpdate
 from manager.orchestration.tasks.readiness import update_state
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.objects import TaskStatus

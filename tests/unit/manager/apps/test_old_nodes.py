@@ -4,8 +4,8 @@ import pytest
 
 from manager.apps.commands.deployer import Deployer
 from manager.ingress.traefik_service import ingress_nodes
-from shoal.model.api.apps import DeployRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.unit.manager.apps.app_cluster import APP, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.commands.runs import LEASE, Runs
 from manager.apps.history.history_store import read_history
 from manager.orchestration.services.one_off_tasks import KEPT_WITHOUT_CLIENT, decide
-from shoal.model.api.app_lifecycle import RunRequest
+from shoal.model.api.apps.lifecycle import RunRequest
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import FailedPrecondition, NotFound

@@ -1,7 +1,7 @@
 """A plan has one line for each path, and advice that fits it."""
 
 from manager.apps.services.mount_summary import PathLine, merged_lines
-from shoal.model.apps.project_binds import PathKind
+from shoal.model.apps.files.project_binds import PathKind
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
 from tests.unit.manager.apps.placed_apps import ALL, app, bind, hosts, service

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.monitoring.problems.volumes import volume_actions
-from shoal.model.apps.project_binds import PathKind
+from shoal.model.apps.files.project_binds import PathKind
 from shoal.model.changes import Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Task

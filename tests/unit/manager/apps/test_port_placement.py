@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from manager.apps.api_views.app import app_status
 from manager.apps.plan.address_survey import AddressFinder, survey_addresses
 from shoal.common.engine_http.callers import acting_as, caller_is_limited
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.apps.port_addresses import AddressState, PortAddresses
-from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import InvalidArgument
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.states import NodeState
 from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.volumes.bind_mounts import Images
-from shoal.model.api.apps import DeployRequest, Plan
-from shoal.model.apps.bind_records import AppBinds
-from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, PathKind, SeedState
+from shoal.model.api.apps.deploys import DeployRequest, Plan
+from shoal.model.apps.files.bind_records import AppBinds
+from shoal.model.apps.files.project_binds import MAX_KEPT_UNTRACKED_BYTES, PathKind, SeedState
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport

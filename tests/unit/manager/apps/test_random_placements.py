@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from shoal.model.api.host_paths import PathKind
+from shoal.model.api.node_checks.host_paths import PathKind
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import ALL, app, bind, hosts, loopback, service, volume
 

@@ -8,7 +8,7 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.changes import Create, Delete
-from shoal.model.rebalancing import RebalancedServices
+from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated

@@ -12,7 +12,7 @@ from manager.apps.compose.conversion import convert
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import ingress_nodes
 from shoal.cli.domains.listing import print_domains
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.canary.records import Canary
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.compose.compose_text import compose_document

@@ -1,11 +1,11 @@
 """A project that is deployed under a new name."""
 
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.apps.records import ProjectOrigin
-from shoal.model.audit import Caller, CallerKind
-from shoal.model.backup import SCHEDULED
+from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Create
-from shoal.model.volume_backups import VolumeSchedule
+from shoal.model.cluster_backups import SCHEDULED
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.test_risks import database
 

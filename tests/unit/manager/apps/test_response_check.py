@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.driver import Driver
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.changes import Update
 from shoal.model.rollouts import Phase, RolloutCheck
 from shoal.model.states import NodeState

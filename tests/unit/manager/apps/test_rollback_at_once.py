@@ -17,7 +17,7 @@ from manager.state.serving import gets_requests
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import Task

@@ -1,6 +1,6 @@
 """What a rollback says about the replicas that it keeps, and the secrets that it restores."""
 
-from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 

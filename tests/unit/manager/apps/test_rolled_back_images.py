@@ -12,7 +12,7 @@ from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses
 from manager.operations.services import ServiceUpdate
 from manager.orchestration.updates.rolled_back_images import KEPT_PER_TAG, rejecting
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages
 from shoal.model.changes import Delete
 from shoal.model.defaults import image_of

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import OidcSpec, Role
+from shoal.model.access.audit import Caller, CallerKind, role_text
 from shoal.model.access.records import SETTINGS_NAME, AppUser, OidcProvider, User
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.audit import Caller, CallerKind, role_text
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import PermissionDenied, Unauthenticated
 from shoal.model.rollouts import AppRollout

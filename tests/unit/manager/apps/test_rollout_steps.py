@@ -12,7 +12,7 @@ from manager.store import keys
 from manager.store.codec import encode, encode_object
 from manager.store.election import Candidate
 from manager.store.kv import DeleteRange, Put
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
 from shoal.model.objects import Service, TaskStatus

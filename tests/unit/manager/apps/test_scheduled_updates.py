@@ -13,11 +13,12 @@ from manager.automation.git.branches import successor
 from manager.monitoring.alerts.rules import is_alerted
 from manager.monitoring.problems.scheduled_updates import failed_updates
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.updates import ScheduledUpdates
+from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import image_of
@@ -26,7 +27,6 @@ from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.states import Availability
-from shoal.model.take_over import PendingTakeOver
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,

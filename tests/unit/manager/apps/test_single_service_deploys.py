@@ -2,7 +2,7 @@
 
 import asyncio
 
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.test_stop_and_start import stop
 

@@ -7,7 +7,7 @@ import msgspec
 
 from manager.apps.compose.conversion import convert
 from manager.apps.plan.start_checks import StartChecks
-from shoal.model.api.start_check import NodeNeeds
+from shoal.model.api.node_checks.start_check import NodeNeeds
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from tests.unit.manager.api.manager_api import WORKER

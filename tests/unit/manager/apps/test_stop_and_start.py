@@ -13,8 +13,8 @@ from manager.apps.history.versions import stored_versions
 from manager.apps.plan.node_versions import require_new_managers
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound

@@ -17,7 +17,7 @@ from manager.store.codec import encode, encode_object
 from manager.store.election import Candidate
 from manager.store.kv import DeleteRange, Put
 from shoal.common.engine_http.callers import acting_as, current_caller
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ingress.settings import IngressSettings

@@ -15,7 +15,7 @@ from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import session_key
 from manager.store.kv import Put
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update

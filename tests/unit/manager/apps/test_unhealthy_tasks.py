@@ -12,7 +12,7 @@ from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
 from shoal.model.api.problems import Severity
-from shoal.model.apps.unhealthy_members import UnhealthyMember
+from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.changes import Update
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.states import TaskState

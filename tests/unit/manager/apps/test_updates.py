@@ -16,7 +16,7 @@ from manager.operations.services import ServiceUpdate
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.apps import UpdateRequest
+from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, PermissionDenied

@@ -7,9 +7,9 @@ from manager.apps.history.releases import KEPT_VERSIONS
 from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
 from shoal.model.access.api import Role
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.records import User
 from shoal.model.apps.records import Commit, VersionNote
-from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Create, Delete
 from shoal.model.stack_labels import APP_LABEL
 from tests.unit.manager.api.manager_api import manager_api

@@ -10,8 +10,8 @@ from manager.apps.rollout.step import step
 from manager.apps.rollout.stored_steps import load
 from manager.apps.services.service_specs import with_force_update
 from manager.operations.services import ServiceUpdate
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.rollouts import AppRollout, Phase

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject
 

@@ -10,7 +10,7 @@ from manager.audit.stored_log import TRIM_STEP
 from manager.store import keys
 from manager.store.kv import Prefix
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
-from shoal.model.audit import KEPT_ENTRIES, Caller, CallerKind, Selection
+from shoal.model.access.audit import KEPT_ENTRIES, Caller, CallerKind, Selection
 from shoal.model.changes import Group, Update
 from shoal.model.errors import AlreadyExists
 from tests.builders import make_service, make_spec, tables

@@ -31,13 +31,13 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.api.volume_transfer import VolumeUse
-from shoal.model.backup import Credentials, Destination, ScheduleRequest, ScheduleSpec
+from shoal.model.backups.volume_backups import AppRestore, VolumeOrigin
+from shoal.model.backups.volume_jobs import Tested
 from shoal.model.changes import Create, Update
+from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.objects import NodeSession
 from shoal.model.states import NodeState
-from shoal.model.volume_backups import AppRestore, VolumeOrigin
-from shoal.model.volume_jobs import Tested
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 from tests.controllers import run_controller

@@ -15,7 +15,7 @@ from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.storage.repository import WrongPassphrase
 from manager.backup.volumes.storages import Storages
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.apps import Verdict
+from shoal.model.api.apps.deploys import Verdict
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.errors import FailedPrecondition

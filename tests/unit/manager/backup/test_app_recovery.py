@@ -13,13 +13,13 @@ from manager.operations.credentials import registry_auth_of
 from manager.state.lifecycle.one_shots import is_on_probation
 from manager.state.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
-from shoal.model.api import shoal_routes
-from shoal.model.api.route import ADMIN
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import ADMIN
 from shoal.model.api.volume_backups import RestoreState
-from shoal.model.app_definitions import AppArrival
 from shoal.model.apps.domains import AddedDomain, AppDomains
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.backups.app_definitions import AppArrival
 from shoal.model.changes import Create
 from shoal.model.container import Mount
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied

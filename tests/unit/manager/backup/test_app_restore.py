@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from manager.backup.cluster_restore.anonymous_volumes import claim_missing
 from manager.backup.volumes.status import backup_status
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from shoal.model.volume_backups import VolumeBackupRecord
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 from tests.simulation.virtual_time import virtual_test
 from tests.unit.manager.backup.backed_up_apps import (

@@ -11,10 +11,10 @@ from manager.apps.api_views.history import history
 from manager.apps.commands.editor import Editor
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.storage.repository_retention import expired
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.repositories import Retention
+from shoal.model.apps.data_work import BackupRule
 from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.data_work import BackupRule
 from shoal.model.errors import FailedPrecondition
 from tests.polling import until
 from tests.unit.manager.apps.canary_cluster import report_abilities

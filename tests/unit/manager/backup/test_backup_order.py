@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from manager.backup.volume_restore import restore_job
 from shoal.model.api.volume_backups import BackupRequest, RestoreRequest
-from shoal.model.volume_backups import DatabaseBackup
+from shoal.model.backups.volume_backups import DatabaseBackup
 from tests.unit.manager.backup.backed_up_apps import (
     HOUR,
     JOB_SECONDS,

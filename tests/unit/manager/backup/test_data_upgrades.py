@@ -13,7 +13,7 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.apps import DataRollbackRequest
+from shoal.model.api.apps.deploys import DataRollbackRequest
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of

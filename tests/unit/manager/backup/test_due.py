@@ -17,8 +17,8 @@ from manager.backup.settings.schedule import retime, run_now, set_schedule, taki
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
-from shoal.model.app_definitions import DefinitionBackup
-from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import Unavailable
 from tests.controllers import run_controller
 from tests.simulation import virtual_time

@@ -9,10 +9,10 @@ import pytest
 from manager.monitoring.alerts.rules import Tracker
 from shoal.cli.backup.restore_time import parse_time
 from shoal.model.api.volume_backups import RestoreRequest
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from shoal.model.unfinished_restores import UnfinishedRestore
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.test_app_restore import (
     SOURCE,

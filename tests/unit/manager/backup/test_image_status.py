@@ -13,13 +13,19 @@ from manager.backup.images.status import needed_images, without_copy
 from manager.backup.storage.image_repository import notes_in_use
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.assignment import Assignments, Stamp
-from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, HostState, ScheduleSpec
-from shoal.model.image_backups import ImageBackup
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeOrigin
+from shoal.model.cluster_backups import (
+    SCHEDULED,
+    BackupSchedule,
+    Destination,
+    HostState,
+    ScheduleSpec,
+)
 from shoal.model.objects import UpdateStatus
 from shoal.model.spec.task import RestartPolicy
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import TaskState, UpdateState
-from shoal.model.volume_backups import VolumeBackupRecord, VolumeOrigin
 from shoal.model.volumes.locations import VolumeClaim
 from tests.builders import at, make_cluster, make_service, make_spec, make_task, tables
 

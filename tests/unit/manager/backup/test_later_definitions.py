@@ -16,11 +16,7 @@ from manager.state.view import adopted_volumes, is_stopped
 from manager.store.tables import Tables
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.backup import BackupSchedule
-from shoal.model.changes import Create
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.objects import Config, Network, Secret
-from shoal.model.recreation import (
+from shoal.model.backups.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRequest,
@@ -28,9 +24,13 @@ from shoal.model.recreation import (
     RecreationProgress,
     StartRequest,
 )
+from shoal.model.backups.take_over import PendingTakeOver
+from shoal.model.backups.volume_backups import VolumeSchedule
+from shoal.model.changes import Create
+from shoal.model.cluster_backups import BackupSchedule
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.take_over import PendingTakeOver
-from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 from tests.unit.manager.backup.defined_apps import (
     FILES,

@@ -16,17 +16,17 @@ from manager.backup.volumes.storages import Storages
 from shoal.cli.backup import command, schedule_change
 from shoal.cli.client.api import UnknownRoute
 from shoal.model.api.schedule_changes import ScheduleChange
-from shoal.model.backup import (
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrases
+from shoal.model.changes import Create
+from shoal.model.cluster_backups import (
     SCHEDULED,
     Credentials,
     Destination,
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.backup_passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrases
-from shoal.model.changes import Create
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
-from shoal.model.image_backups import ImageBackup
 from tests.unit.manager.backup.backed_up_apps import DESTINATION, app_with, simulated
 
 PROBLEM = "backup/passphrase"

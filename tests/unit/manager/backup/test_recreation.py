@@ -27,23 +27,29 @@ from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleSpec
-from shoal.model.backup_passphrases import OldPassphrases
+from shoal.model.backups.passphrases import OldPassphrases
+from shoal.model.backups.recreation import RECREATED, Origin, Recreation
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
+from shoal.model.backups.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.changes import Decision, Group
+from shoal.model.cluster_backups import (
+    SCHEDULED,
+    BackupSchedule,
+    Credentials,
+    Destination,
+    ScheduleSpec,
+)
 from shoal.model.container import Mount
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitBranch
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import JobStatus
-from shoal.model.recreation import RECREATED, Origin, Recreation
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shoal_labels import ABANDON_VOLUMES, BACKUP_EXCLUDE, JOB_SCHEDULE
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
 from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
-from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,

@@ -24,8 +24,8 @@ from shoal.model.assignment import (
     OutdatedVolume,
     Stamp,
 )
-from shoal.model.backup import HostState
 from shoal.model.changes import Decision, Group
+from shoal.model.cluster_backups import HostState
 from shoal.model.ids import NetworkID, NodeID
 from shoal.model.objects import (
     Endpoint,

@@ -15,8 +15,8 @@ from manager.backup.volumes.storages import Storages
 from manager.store.codec import encode_object
 from manager.store.encryption import Sealer
 from manager.store.keys import object_key
-from shoal.model.backup import Credentials
-from shoal.model.recreation import Origin
+from shoal.model.backups.recreation import Origin
+from shoal.model.cluster_backups import Credentials
 from tests.simulation.virtual_time import virtual_test
 from tests.unit.manager.backup.test_recreation import NOW, SCHEDULE
 

@@ -10,15 +10,15 @@ from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.coming_specs import coming_view
 from manager.operations.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.api.apps import DataRollbackRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.deploys import DataRollbackRequest
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.data_work import BackupRule, DataWork, Stage
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Create, Delete, Update
-from shoal.model.data_work import BackupRule, DataWork, Stage
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.shoal_labels import JOB_SCHEDULE
-from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import after, project

@@ -25,7 +25,10 @@ from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.file_names import times_of
 from shoal.common.random_values import SystemIds
-from shoal.model.backup import (
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.changes import Create, Decision
+from shoal.model.cluster_backups import (
     MANUAL,
     SCHEDULED,
     BackupSchedule,
@@ -34,10 +37,7 @@ from shoal.model.backup import (
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.changes import Create, Decision
 from shoal.model.errors import InvalidArgument
-from shoal.model.image_backups import ImageBackup
-from shoal.model.image_verification import ImageVerification
 from shoal.model.requested_backups import RequestedBackups
 from tests.builders import at, make_cluster, settle, tables
 from tests.controllers import run_controller

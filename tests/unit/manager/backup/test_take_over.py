@@ -28,11 +28,11 @@ from shoal.common.backup.file_names import file_name
 from shoal.common.random_values import SystemIds
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource, RestoreTestRequest
-from shoal.model.backup import SCHEDULED, Destination, LastBackup
+from shoal.model.backups.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.changes import Create, Update
+from shoal.model.cluster_backups import SCHEDULED, Destination, LastBackup
 from shoal.model.errors import FailedPrecondition
-from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
-from shoal.model.volume_backups import VolumeBackupRecord
 from tests.builders import at
 from tests.unit.manager.api.manager_api import CLUSTER, running_manager
 from tests.unit.manager.backup.backed_up_apps import (

@@ -19,7 +19,7 @@ from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Decision
 from shoal.model.container import Mount
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
-from shoal.model.reboots import QUEUE, QueuedNode, RebootPhase, RollingReboot, Selection
+from shoal.model.nodes.reboots import QUEUE, QueuedNode, RebootPhase, RollingReboot, Selection
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement

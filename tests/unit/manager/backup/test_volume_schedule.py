@@ -16,10 +16,10 @@ from manager.monitoring.alerts.rules import Tracker
 from manager.reboots.obstacles import before_moves
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
-from shoal.model.backup import BackupSchedule
+from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeSchedule
 from shoal.model.changes import Update
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
-from shoal.model.volume_backups import VolumeBackupRecord, VolumeSchedule
 from tests.polling import until
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import (

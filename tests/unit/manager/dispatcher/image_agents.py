@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import msgspec
 
 from manager.agents.connector import AgentConnection
-from shoal.model.apps.project_binds import SeedState
+from shoal.model.apps.files.project_binds import SeedState
 from shoal.model.ids import NodeID
 
 

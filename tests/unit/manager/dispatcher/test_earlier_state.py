@@ -13,10 +13,10 @@ from manager.store.election import Candidate
 from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from shoal.model.assignment import Stamp
-from shoal.model.earlier_state import FORCE_COMMAND, NodeAhead
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node, NodeReport
+from shoal.model.problems.earlier_state import FORCE_COMMAND, NodeAhead
 from shoal.model.stored_causes import Why, parse_cause
 from tests.unit.manager.dispatcher.simulated_managers import CLOCK, Agent, World, until, world
 

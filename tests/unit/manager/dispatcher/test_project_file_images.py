@@ -9,11 +9,11 @@ from manager.images.copies import ImageCopies
 from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
 from shoal.model.access.image_names import images_of
-from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+from shoal.model.apps.files.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+from shoal.model.apps.service_images import image_names
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.service_images import image_names
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import NodeRole, NodeState, TaskState

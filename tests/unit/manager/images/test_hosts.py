@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
-from shoal.model.apps.journal import SpecEntry, SpecJournal, Writer
-from shoal.model.image_backups import ImageBackup
+from shoal.model.apps.spec_journal import SpecEntry, SpecJournal, Writer
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import NodeDescription
-from shoal.model.restarts import NodeRestart
 from shoal.model.states import NodeState
 from tests.builders import at, make_node, make_service, make_spec
 from tests.unit.manager.dispatcher.image_agents import Agents

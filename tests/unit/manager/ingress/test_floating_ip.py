@@ -34,6 +34,7 @@ from manager.store.kv import Put
 from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.common.random_values import SystemIds
 from shoal.model.access.privileges import of_service
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
@@ -48,11 +49,10 @@ from shoal.model.ingress.floating_ip import (
     check_floating_address,
 )
 from shoal.model.ingress.settings import SETTINGS
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import EPOCH, Node, NodeReport, StoredObject
-from shoal.model.restarts import NodeRestart
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import START, at, make_node, make_service, make_spec, make_task, tables
 from tests.unit.manager.api.manager_api import running_manager
 

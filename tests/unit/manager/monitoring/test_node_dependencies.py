@@ -9,7 +9,7 @@ from manager.monitoring.node_dependencies import AppDependencies, cluster_depend
 from shoal.cli.apps.status import dependency_lines, print_dependencies
 from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import ON_ONE_NODE, Problem, ProblemKind, Severity
-from shoal.model.apps.project_binds import PathKind
+from shoal.model.apps.files.project_binds import PathKind
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import ManagerInfo
 from shoal.model.states import NodeState

@@ -9,9 +9,9 @@ from manager.access.app_views import visible_alerts, visible_problems
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import Role
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.records import AppUser, User
 from shoal.model.api.alerts import AlertsStatus, SettingsSpec
-from shoal.model.audit import Caller, CallerKind
 from tests.builders import START, tables
 
 

@@ -10,14 +10,14 @@ from manager.store import kv
 from manager.store.memory import Memory
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.backup import LastBackup
 from shoal.model.changes import Create, Group
+from shoal.model.cluster_backups import LastBackup
 from shoal.model.errors import ResourceExhausted
 from shoal.model.objects import EPOCH, KeyedObject
+from shoal.model.problems.store_usage import MIB, StoreUsage, within_disk
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
-from shoal.model.store_usage import MIB, StoreUsage, within_disk
 from tests.builders import make_service
 from tests.unit.manager.api.manager_api import MANAGER2, Manager, running_manager
 

@@ -17,11 +17,11 @@ from manager.store.kv import DeleteRange
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import EPOCH, Node, Service
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.store.simulated_store import ManagerStore, elect, simulated_store
 

@@ -17,12 +17,12 @@ from manager.reboots.status import reboot_state
 from manager.store.tables import Tables
 from shoal.model.api.reboots import RebootRequest
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.apps.member_label import CLUSTER_LABEL
+from shoal.model.apps.members.label import CLUSTER_LABEL
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Decision, Group
 from shoal.model.errors import FailedPrecondition
-from shoal.model.objects import EngineDescription, ManagerInfo, NodeDescription, UpdateStatus
-from shoal.model.reboots import (
+from shoal.model.nodes.reboots import (
     QUEUE,
     QueueState,
     RebootPhase,
@@ -30,6 +30,7 @@ from shoal.model.reboots import (
     RollingReboot,
     Selection,
 )
+from shoal.model.objects import EngineDescription, ManagerInfo, NodeDescription, UpdateStatus
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig
@@ -38,7 +39,6 @@ from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeRole, NodeState, TaskState, UpdateState
 from shoal.model.store_health import STORE_DOWN
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import (
     Ids,
     at,

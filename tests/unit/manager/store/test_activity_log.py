@@ -3,7 +3,7 @@ from msgspec.structs import replace
 from manager.store.activity_log import of_change, of_status
 from manager.store.codec import decode
 from manager.store.kv import Put
-from shoal.model.audit import Entry
+from shoal.model.access.audit import Entry
 from shoal.model.objects import TaskStatus, UpdateStatus
 from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.builders import START, make_node, make_service, make_task

@@ -15,7 +15,7 @@ from manager.store.raft_log import KEPT_ENTRIES, MIN_HEAP_BYTES, SNAPSHOT_ENTRIE
 from manager.store.usage_readings import IDLE_SECONDS
 from shoal.common.aio.concurrent import alongside
 from shoal.model.ids import NodeID
-from shoal.model.store_usage import MIB, StoreUsage
+from shoal.model.problems.store_usage import MIB, StoreUsage
 from tests.controllers import run_controller
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store

@@ -12,7 +12,7 @@ from shoal.cli.build.planning import plan_builds
 from shoal.cli.build.ssh_service import ssh_agents
 from shoal.cli.compose.checkout import Checkout, confined_to
 from shoal.cli.compose.relative_binds import relative_binds
-from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.files.project_binds import BindRoot
 from shoal.model.errors import InvalidArgument
 from tests.project_files import project_of, write_files
 

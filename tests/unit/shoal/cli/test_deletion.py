@@ -14,8 +14,8 @@ from shoal.cli.backup import cluster_volumes, volume_schedule
 from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.settings import secret
 from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.backups.volume_backups import Retention
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volume_backups import Retention
 
 DELETE_DATA = {
     *("rm", "app rm", "secret rm", "restore", "backup schedule", "app restore"),

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.review_files import check_sent_files
+from shoal.cli.apps.deploy.review_files import check_sent_files
 from shoal.cli.compose.checkout import Checkout, confined_to
 from shoal.cli.compose.referenced_files import local_modes
-from shoal.model.apps.file_modes import LocalMode, is_system_owned
+from shoal.model.apps.files.file_modes import LocalMode, is_system_owned
 from shoal.model.errors import InvalidArgument
 from tests.project_files import commit_files, project_of
 

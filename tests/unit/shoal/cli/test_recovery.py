@@ -2,17 +2,14 @@
 
 import pytest
 
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.client.api import UnknownRoute
 from shoal.cli.cluster import recreation
 from shoal.common.clock import monotonic
-from shoal.model.api import git_routes, shoal_routes
-from shoal.model.api.git_sources import SourceStatus
+from shoal.model.api.apps.git_sources import SourceStatus
+from shoal.model.api.routes import git_routes, shoal_routes
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
-from shoal.model.errors import FailedPrecondition
-from shoal.model.ingress.api import IngressHost, IngressStatus, RouteStatus
-from shoal.model.ingress.floating_ip import FloatingIPStatus
-from shoal.model.recreation import (
+from shoal.model.backups.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRestore,
@@ -20,7 +17,10 @@ from shoal.model.recreation import (
     RecreatedService,
     RecreationStatus,
 )
-from shoal.model.take_over import TakeOverStatus
+from shoal.model.backups.take_over import TakeOverStatus
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ingress.api import IngressHost, IngressStatus, RouteStatus
+from shoal.model.ingress.floating_ip import FloatingIPStatus
 from tests.builders import START
 from tests.simulation.virtual_time import run_virtually
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.replication_check import check_manager_replicates
+from shoal.cli.apps.deploy.replication_check import check_manager_replicates
 from shoal.cli.client.api import UnknownRoute
 from shoal.cli.node.removal import lost_copies
 from shoal.model.api.hosts import Inventory, InventoryItem

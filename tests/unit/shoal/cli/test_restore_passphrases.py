@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from shoal.cli.backup import files, passphrases, restore
+from shoal.model.backups.recreation import Origin
 from shoal.model.errors import InvalidArgument
-from shoal.model.recreation import Origin
 from tests.unit.shoal.cli.test_create_from_backup import EARLIER, NAME, NEWER, backup_file
 
 pytestmark = pytest.mark.release

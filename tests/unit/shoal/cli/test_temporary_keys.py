@@ -8,7 +8,7 @@ import pytest
 from shoal.cli.__main__ import main
 from shoal.cli.backup import command, files, schedule_change
 from shoal.model.api.schedule_changes import ChangedSchedule
-from shoal.model.backup import BackupStatus
+from shoal.model.cluster_backups import BackupStatus
 
 PLACE, WARNING = "s3://backups/shoal", "warning: AWS_SESSION_TOKEN is set"
 

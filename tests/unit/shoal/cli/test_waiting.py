@@ -15,10 +15,10 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.follower import write_rest
 from shoal.cli.ingress import dns, floating_ip
 from shoal.common.aio.polling import Pace
-from shoal.model.api import shoal_routes
 from shoal.model.api.dns import DnsStatus
+from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_backups import VolumeBackupStatus
-from shoal.model.backup import (
+from shoal.model.cluster_backups import (
     BackupStatus,
     Credentials,
     Destination,

@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.common.deploy_checks.answers import failed_probes
-from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
 
 
 @pytest.mark.parametrize(

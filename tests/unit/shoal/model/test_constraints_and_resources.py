@@ -2,10 +2,16 @@
 
 import pytest
 
-from shoal.model.constraints import first_unmet, matches, parse, parse_all, without_constraints
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node
-from shoal.model.resources import (
+from shoal.model.services.constraints import (
+    first_unmet,
+    matches,
+    parse,
+    parse_all,
+    without_constraints,
+)
+from shoal.model.services.resources import (
     FreeResources,
     claim_generic,
     free_generic_resources,

@@ -5,9 +5,9 @@ import pytest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.user_patterns import Patterns, TooCostly
 from shoal.model.logs.options import logging_fault
+from shoal.model.services.template import Context, expand, expand_container
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.template import Context, expand, expand_container
 from shoal.model.validate.network import check_name
 from shoal.model.validate.service import check_service
 

@@ -16,6 +16,7 @@ from shoal.model.defaults import (
 )
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import go_duration, parse_duration, parse_size
+from shoal.model.services.template import Context, expand, expand_container
 from shoal.model.spec.service import (
     Global,
     GlobalJob,
@@ -25,7 +26,6 @@ from shoal.model.spec.service import (
 )
 from shoal.model.spec.task import ContainerSpec, RestartPolicy, TaskSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
-from shoal.model.template import Context, expand, expand_container
 from tests.builders import SECOND, make_spec
 
 CONTEXT = Context(

@@ -9,7 +9,7 @@ import pytest
 from agent.api.listeners import managers_api
 from agent.api.listeners.managers_api import ManagersApi
 from shoal.common.pki.certificates import Peer, Role
-from shoal.model.api.route_table import ROUTES
+from shoal.model.api.routes.table import ROUTES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NodeID
 

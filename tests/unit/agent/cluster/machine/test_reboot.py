@@ -8,8 +8,8 @@ import pytest
 
 from agent.cluster.machine import reboot_obstacles
 from agent.cluster.machine.reboot import reboot_machine
-from shoal.common.host import systemd_unit
 from shoal.common.host.boots import SANDBOX_BOOT_FILE
+from shoal.common.host.service import systemd_unit
 from shoal.model.errors import FailedPrecondition, Unavailable
 from tests.file_locks import held_lock
 

@@ -12,7 +12,7 @@ from agent.volumes import users_file
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
-from shoal.model.dockerenv import DOCKERENV_LABEL, Default
+from shoal.model.services.dockerenv import DOCKERENV_LABEL, Default
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 from tests.doubles.node import engine_links
 

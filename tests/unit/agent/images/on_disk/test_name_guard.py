@@ -8,8 +8,8 @@ from agent.images.image import Origin
 from agent.images.on_disk.catalog import Catalog, ImageRecord
 from agent.images.on_disk.name_guard import NameGuard
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.image_names import NameChanges
-from shoal.model.audit import Caller, CallerKind
 from shoal.model.container import Mount
 from shoal.model.errors import Unavailable
 from shoal.model.spec.service import ServiceSpec

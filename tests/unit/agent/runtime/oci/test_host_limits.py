@@ -7,7 +7,7 @@ import pytest
 from agent.runtime.oci import host_limits
 from shoal.model.container import HostConfig, Ulimit
 from shoal.model.errors import FailedPrecondition
-from shoal.model.linux import RLIMITS
+from shoal.model.services.linux import RLIMITS
 
 _RLIMIT_LOCKS = 10  # from <asm-generic/resource.h>
 _LIMITED = {"memlock": 8192, "nofile": 4096, "locks": 7}

@@ -11,8 +11,8 @@ from manager.apps.compose.conversion import convert
 from shoal.model.defaults import Mode, endpoint_of, longest_stop_time, mode_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import address_ports
+from shoal.model.services.template import Context, expand_container
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.template import Context, expand_container
 
 FILES = {"./a/x.conf": b"a", "./b/x.conf": b"b", "./empty": b"", "./big": bytes(1000 << 10)}
 

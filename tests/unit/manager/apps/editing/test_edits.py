@@ -9,7 +9,7 @@ from hypothesis import given, strategies
 
 from manager.apps.commands.editor import Editor
 from manager.store.tables import tables_of
-from shoal.model.api.services import Source
+from shoal.model.api.apps.services import Source
 from shoal.model.compose.compose_text import compose_document, document_text
 from shoal.model.container import BindOptions, Mount, TmpfsOptions
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec

@@ -7,7 +7,7 @@ import pytest
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.new_app import deploy_request
 from manager.apps.files.pasted_project import read_pasted
-from shoal.model.api.new_apps import NewApp
+from shoal.model.api.apps.new_apps import NewApp
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import flag_domains

@@ -15,8 +15,8 @@ from manager.state.replicas import effective_replicas
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
-from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import MANUAL_LABEL

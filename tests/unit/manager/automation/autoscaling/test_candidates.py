@@ -3,7 +3,7 @@
 import asyncio
 
 from shoal.common.clock import monotonic
-from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.traffic import Side, Sides, Totals, Traffic
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import web, with_canaries

@@ -12,10 +12,10 @@ from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller, f
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.common.engine_http.server import EngineServer
+from shoal.model.access.audit import SHOAL, Caller
 from shoal.model.access.records import AppUser
-from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
+from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.problems import Problem
-from shoal.model.audit import SHOAL, Caller
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.git.jobs import Failed
 from tests.doubles.git_jobs import URL, GitServer

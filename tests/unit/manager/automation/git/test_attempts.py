@@ -12,9 +12,11 @@ from manager.backup.take_over import paused_work
 from manager.operations.wait_until import wait_until
 from manager.state import pauses
 from manager.state.view import is_stopped
-from shoal.model.api.canaries import CanaryOptions
-from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.git.jobs import ListBranches
@@ -23,8 +25,6 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
-from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volume_backups import AppRestore
 from tests.doubles.environment import UnreachableAgents
 from tests.doubles.git_jobs import person
 from tests.unit.manager.api.manager_api import MANAGER2

@@ -8,7 +8,7 @@ import pytest
 
 from manager.automation.git.credentials import fingerprint
 from manager.automation.git.logs import MAX_CHARACTERS, Log
-from shoal.model.audit import Selection
+from shoal.model.access.audit import Selection
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.git.jobs import Failed, ListBranches
 from shoal.model.git.sources import GitSource

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from shoal.common.aio.concurrent import alongside
 from shoal.model.api.alerts import SilenceSpec
-from shoal.model.api.shoal_routes import TAG_DIGEST
-from shoal.model.api.tag_lookups import PresentTag
+from shoal.model.api.node_checks.tag_lookups import PresentTag
+from shoal.model.api.routes.shoal_routes import TAG_DIGEST
+from shoal.model.apps.image_checks import DAILY, DailyImageCheck
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Update
-from shoal.model.image_checks import DAILY, DailyImageCheck
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.monitoring.alerts.test_notifier import alerting
 

@@ -6,7 +6,7 @@ import pytest
 
 from manager.agents.tag_lookups import TagQueries
 from manager.automation.outdated_images.lookups import AT_ONCE, CHECK_SECONDS, Lookup, look_up
-from shoal.model.api.shoal_routes import OUTDATED_CHECK
+from shoal.model.api.routes.shoal_routes import OUTDATED_CHECK
 from shoal.model.errors import ResourceExhausted
 from tests.unit.manager.api.manager_api import ME, manager_api
 from tests.unit.manager.automation.outdated_images.test_daily_check import (

@@ -3,7 +3,7 @@
 import pytest
 
 from manager.automation.review_apps.rights import apps_for_request
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.apps.settings import AppSettings
 from shoal.model.git.reviews import ReviewApp, review_app_name, review_header
 from tests.builders import tables

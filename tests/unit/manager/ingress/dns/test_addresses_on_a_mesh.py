@@ -3,7 +3,7 @@
 from manager.ingress.dns.addresses import choose, observe
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZoneState
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.states import NodeState
 from tests.builders import at, make_node, tables
 from tests.unit.manager.ingress.certificates.builders import ingress_on

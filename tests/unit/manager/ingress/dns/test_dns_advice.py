@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from manager.apps.api_views.domains import checked
 from manager.ingress.status import ingress_status
 from shoal.common.deploy_checks.dns_advice import advice_for_domains, advice_for_new_domain
-from shoal.model.api.domains import DnsCheck, DnsState, DomainSource, DomainStatus
+from shoal.model.api.apps.domains import DnsCheck, DnsState, DomainSource, DomainStatus
 from shoal.model.ingress.api import IngressStatus, ProxyStatus
 from tests.unit.manager.ingress.dns.dns_cluster import ZONE, dns_cluster, ip
 

@@ -14,6 +14,7 @@ from manager.ingress.dns.zone_edits import Edit, RecordSet
 from manager.ingress.dns.zone_jobs import ProviderFailed
 from manager.state import pauses
 from shoal.model.api.dns import RemovalRequest
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import AlreadyExists, FailedPrecondition
 from shoal.model.ingress.certificates import CertificateOrder
@@ -22,7 +23,6 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.node import NodeSpec
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.unit.manager.ingress.dns.dns_cluster import (
     FOREIGN,
     WILDCARD,

@@ -28,14 +28,14 @@ from manager.store import keys
 from manager.store.election import Candidate
 from manager.store.kv import DeleteRange
 from manager.store.memory import Memory
-from shoal.model.alerts import AlertChannel, AlertSilence
+from shoal.model.access.audit import Selection
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import NO_REPORT, Problem, ProblemKind, Severity
-from shoal.model.audit import Selection
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.problems.alerts import AlertChannel, AlertSilence
 from tests.builders import at, make_service
 from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock

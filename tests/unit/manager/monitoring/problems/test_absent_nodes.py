@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.model.assignment import Stamp
-from shoal.model.earlier_state import FORCE_COMMAND, NodeAhead
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import ManagerInfo
-from shoal.model.restarts import NodeRestart
+from shoal.model.problems.earlier_state import FORCE_COMMAND, NodeAhead
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why
 from tests.builders import at, make_cluster, make_node

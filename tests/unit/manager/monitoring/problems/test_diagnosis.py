@@ -10,11 +10,12 @@ from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.host_usage import FailingLogServer, HostUsage, TaskOomKills
 from shoal.model.api.problems import Problem, is_alerted
-from shoal.model.backup import LastBackup
+from shoal.model.cluster_backups import LastBackup
 from shoal.model.container import Mount
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
+from shoal.model.problems.store_usage import StoreUsage
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.task import (
     Limit,
@@ -24,7 +25,6 @@ from shoal.model.spec.task import (
     SecretReference,
 )
 from shoal.model.states import NodeState, TaskState, UpdateState
-from shoal.model.store_usage import StoreUsage
 from shoal.model.stored_causes import Why
 from shoal.model.volumes.locations import VolumeClaim
 from tests.builders import (

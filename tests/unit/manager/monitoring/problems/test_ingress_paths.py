@@ -8,7 +8,12 @@ from msgspec.structs import replace
 from manager.monitoring.alerts.rules import unknown_causes
 from manager.monitoring.firewall_findings import FirewallFindings
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.ingress_checks import FailedCheck, FirewallFinding, IngressReport, Step
+from shoal.model.api.node_checks.ingress_checks import (
+    FailedCheck,
+    FirewallFinding,
+    IngressReport,
+    Step,
+)
 from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import SETTINGS

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.observability.metrics import service_samples
-from shoal.model.audit import SHOAL
+from shoal.model.access.audit import SHOAL
 from shoal.model.autoscaling.records import ScaleChange, ServiceScale
 from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult

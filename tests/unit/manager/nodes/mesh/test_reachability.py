@@ -16,7 +16,6 @@ from manager.store.commit import Commit
 from manager.store.kv import Put
 from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.common.random_values import SystemIds
-from shoal.model.alerts import Alert
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.mesh import (
     MESH_SETTINGS,
@@ -26,8 +25,9 @@ from shoal.model.mesh import (
     NodeMeshReport,
     SeenEndpoint,
 )
+from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import NodeSession, Task
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.problems.alerts import Alert
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, Manager, running_manager
 from tests.unit.manager.ingress.certificates.builders import ingress_on
 

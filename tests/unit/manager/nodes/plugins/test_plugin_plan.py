@@ -4,7 +4,7 @@ import pytest
 
 from manager.nodes.plugins import plan
 from shoal.model.ids import NodeID
-from shoal.model.plugins import COPIED, LABEL, PROBLEM, REVISION, ClusterPlugin
+from shoal.model.nodes.plugins import COPIED, LABEL, PROBLEM, REVISION, ClusterPlugin
 from shoal.model.states import NodeRole, NodeState
 from tests.builders import make_node, with_plugins
 from tests.properties.world import World

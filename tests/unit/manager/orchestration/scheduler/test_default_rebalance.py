@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.facts import Facts
 from shoal.model.container import Mount
-from shoal.model.rebalancing import RebalancedServices, TaskMoves
+from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.shoal_labels import PIN_VOLUMES, REBALANCE
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import UpdateConfig

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from manager.state.serving import awaits_successor
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
+from shoal.model.nodes.plugins import SHARED, VOLUME, Entry
 from shoal.model.objects import Task
-from shoal.model.plugins import SHARED, VOLUME, Entry
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE, SHARE_VOLUMES
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement

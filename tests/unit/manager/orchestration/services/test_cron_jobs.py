@@ -10,13 +10,13 @@ from manager.apps.api_views.app import service_status
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_schedule, next_run
 from manager.orchestration.tasks.readiness import readiness_of
+from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service
 from shoal.model.shoal_labels import JOB_SCHEDULE
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.states import TaskState as S
 from shoal.model.states import UpdateState
-from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import START, make_cluster, make_node, make_service, make_spec
 from tests.properties.world import World
 

@@ -12,11 +12,11 @@ from manager.state.mesh import admission
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshHostOptions, MeshMembership, MeshPath
+from shoal.model.api.routes import shoal_routes
 from shoal.model.changes import Group
 from shoal.model.mesh import MeshMember, MeshTopology
-from shoal.model.public_addresses import NodeAddresses
+from shoal.model.nodes.public_addresses import NodeAddresses
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, manager_api
 from tests.unit.manager.nodes.mesh.meshed import (
     ADDRESSES,

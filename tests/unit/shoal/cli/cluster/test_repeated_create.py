@@ -8,7 +8,7 @@ from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.cli.client.host_info import SwarmState
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, edit_clusters
 from shoal.cli.cluster.create import _Creation
-from shoal.cli.cluster.host_facts import HostFacts
+from shoal.cli.cluster.installation.host_facts import HostFacts
 from shoal.model.errors import ClusterError
 
 

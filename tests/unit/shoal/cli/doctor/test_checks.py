@@ -16,7 +16,6 @@ from shoal.cli.doctor import cgroups, clock, command, kernel, ports, programs, s
 from shoal.cli.doctor.checks import Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, ok, problem
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_known_bugs import find_version
 from shoal.common.host.ports import (
     MANAGER_PORTS,
     VXLAN_PORT,
@@ -25,9 +24,10 @@ from shoal.common.host.ports import (
     check_free,
     port_owner,
 )
+from shoal.common.host.programs.etcd_known_bugs import find_version
 from shoal.common.linux.programs import ProgramResult
 from shoal.model.errors import Unavailable
-from shoal.model.store_usage import StoreUsage
+from shoal.model.problems.store_usage import StoreUsage
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -6,8 +6,8 @@ import pytest
 
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.cli.doctor.replication import judge_ports, replication
-from shoal.common.host import replication_support
 from shoal.common.host.config import HostConfig
+from shoal.common.host.programs import replication_support
 from tests.unit.shoal.cli.doctor.test_network import listed
 
 _GUARD = "table inet guard { chain in1 { type filter hook input priority 0; policy drop; %s } }"

@@ -17,9 +17,9 @@ import msgspec
 from manager.store.read_barrier import NO_LEADER
 from manager.volumes.replication.status import without_quorum
 from shoal.common.clock import monotonic
-from shoal.model.api import shoal_routes
 from shoal.model.api.dns import DnsStatus
-from shoal.model.api.route import Route, RouteIndex
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import Route, RouteIndex
 
 _RESTART_SECONDS, _LATENCY_SECONDS = 5, 0.01
 _STALE = {

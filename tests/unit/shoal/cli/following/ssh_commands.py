@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import msgspec
 from msgspec.structs import replace
 
-from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.backup import after_restore, restore_mesh
 from shoal.cli.client.api import Client
 from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
@@ -18,13 +18,12 @@ from shoal.cli.migrate import inventory, services
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.progress import Phase, Progress
 from shoal.cli.node import add, repair, replacement
-from shoal.model.api import docker_routes as docker
-from shoal.model.api import git_routes as git
-from shoal.model.api import shoal_routes as api
 from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath, MeshStatus
 from shoal.model.api.packages import HostPackages
-from shoal.model.mesh import MeshPeer
-from shoal.model.recreation import (
+from shoal.model.api.routes import docker_routes as docker
+from shoal.model.api.routes import git_routes as git
+from shoal.model.api.routes import shoal_routes as api
+from shoal.model.backups.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRestore,
@@ -32,7 +31,8 @@ from shoal.model.recreation import (
     RecreatedService,
     RecreationStatus,
 )
-from shoal.model.take_over import TakeOverStatus
+from shoal.model.backups.take_over import TakeOverStatus
+from shoal.model.mesh import MeshPeer
 from tests.builders import START, make_spec
 from tests.unit.shoal.cli.following.waiting_commands import (
     M1,

@@ -22,8 +22,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.cluster import upgrade
 from shoal.common.clock import monotonic
 from shoal.common.engine_http import unix_client
-from shoal.model.api import docker_routes as docker
-from shoal.model.api import shoal_routes as api
+from shoal.model.api.routes import docker_routes as docker
+from shoal.model.api.routes import shoal_routes as api
 from tests.simulation.virtual_time import VirtualLoop, run_virtually
 from tests.unit.shoal.cli.following import ssh_commands, waiting_commands
 from tests.unit.shoal.cli.following.scripted_manager import Fault, Lines, ScriptedManager, Seen

@@ -5,16 +5,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.forward import _Forwarder
-from shoal.cli.apps.live_replicas import best_replica, service_replicas
+from shoal.cli.apps.tasks.forward import _Forwarder
+from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
 from shoal.cli.backup.host_volume import wait_for_reboots
 from shoal.cli.client.api import Client
 from shoal.cli.cp.volume_files import _wait_for_removal
 from shoal.model.access.api import Invitation
-from shoal.model.api import docker_routes as docker
-from shoal.model.api import git_routes as git
-from shoal.model.api import shoal_routes as api
-from shoal.model.api.apps import (
+from shoal.model.api.apps.deploys import (
     API_VERSION,
     ApiVersions,
     AppStatus,
@@ -23,10 +20,16 @@ from shoal.model.api.apps import (
     ServiceStatus,
     Verdict,
 )
+from shoal.model.api.apps.domains import (
+    DnsCheck,
+    DnsState,
+    DomainList,
+    DomainSource,
+    DomainStatus,
+)
+from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.definition_restore import DefinitionDeploy, DefinitionRestorePlan
 from shoal.model.api.dns import AddedNames, DnsStatus, NameStatus, ZoneStatus
-from shoal.model.api.domains import DnsCheck, DnsState, DomainList, DomainSource, DomainStatus
-from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.hosts import HostForecast, Inventory
 from shoal.model.api.reboots import (
     PlannedReboot,
@@ -42,7 +45,10 @@ from shoal.model.api.replicated_volumes import (
     VolumeChange,
     VolumeState,
 )
-from shoal.model.api.route import Route
+from shoal.model.api.routes import docker_routes as docker
+from shoal.model.api.routes import git_routes as git
+from shoal.model.api.routes import shoal_routes as api
+from shoal.model.api.routes.route import Route
 from shoal.model.api.volume_backups import (
     BackupState,
     PlannedVolume,
@@ -61,13 +67,13 @@ from shoal.model.api.volume_transfer import (
     VolumeUse,
 )
 from shoal.model.apps.records import Commit
-from shoal.model.backup import BackupStatus
-from shoal.model.dockerenv import with_users
+from shoal.model.cluster_backups import BackupStatus
 from shoal.model.ingress.api import IngressHost, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
 from shoal.model.mesh import MeshTopology
 from shoal.model.releases import Format, MemberFormat, NodeRelease, UpgradeStatus
+from shoal.model.services.dockerenv import with_users
 from shoal.model.spec.cluster import NAME_LABEL
 from tests.builders import START, make_spec
 from tests.unit.shoal.cli.following.scripted_manager import Lines

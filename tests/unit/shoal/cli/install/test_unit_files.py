@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.install.unit_files import local_changes, unit_text
-from shoal.common.host.systemd_unit import start_command
+from shoal.common.host.service.systemd_unit import start_command
 
 CHECKOUT, PACKAGE = Path("/opt/my shoal/.venv/bin/shoal"), Path("/usr/bin/shoal")
 

@@ -16,8 +16,8 @@ from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, edit_cluste
 from shoal.cli.cluster.enrollment import Enrollment
 from shoal.cli.cluster.progress import open_progress
 from shoal.cli.node import removal, repair
-from shoal.model.api import docker_routes
 from shoal.model.api.mesh import MeshHostOptions
+from shoal.model.api.routes import docker_routes
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.mesh import MeshPeer, MeshTopology
 from tests.unit.manager.api.manager_api import manager_api

@@ -14,12 +14,18 @@ from manager.store.kv import Put
 from shoal.cli.client.api import Client
 from shoal.cli.node import reboot, reboot_progress
 from shoal.model.api.reboots import RebootStatus
-from shoal.model.api.shoal_routes import REBOOT_STATUS
+from shoal.model.api.routes.shoal_routes import REBOOT_STATUS
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.nodes.reboots import (
+    QUEUE,
+    QueueState,
+    RebootPhase,
+    RebootSchedule,
+    RollingReboot,
+)
 from shoal.model.objects import NodeReport
-from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RebootSchedule, RollingReboot
 from tests.builders import with_plugins
 from tests.unit.manager.api.control_loop import until
 from tests.unit.manager.api.manager_api import Manager, manager_api

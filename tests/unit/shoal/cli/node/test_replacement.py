@@ -7,8 +7,8 @@ import pytest
 
 from shoal.cli.client.host_info import SwarmState
 from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
-from shoal.cli.cluster.checks import Applicant, check_hosts
-from shoal.cli.cluster.host_facts import HostFacts
+from shoal.cli.cluster.installation.checks import Applicant, check_hosts
+from shoal.cli.cluster.installation.host_facts import HostFacts
 from shoal.cli.cluster.nodes import Node
 from shoal.cli.node.replacement import REPLACES, describe_replacements, plan_replacements
 from shoal.model.errors import FailedPrecondition

@@ -4,7 +4,7 @@ import pytest
 
 from shoal.cli.apps.stored_settings import stored_settings
 from shoal.common.engine_http.error_statuses import error_from_response
-from shoal.model.api.shoal_routes import SETTINGS_REVEAL
+from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.errors import NotFound, PermissionDenied
 
 

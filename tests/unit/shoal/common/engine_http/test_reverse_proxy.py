@@ -21,7 +21,7 @@ from shoal.common.engine_http.callers import (
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import UnixClient
-from shoal.model.audit import Caller, CallerKind
+from shoal.model.access.audit import Caller, CallerKind
 
 OWNER = Caller(kind=CallerKind.USER, name="owner", via="socket")
 OTHER = Caller(kind=CallerKind.PERSON, name="other", via="dashboard")

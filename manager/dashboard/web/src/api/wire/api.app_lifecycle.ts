@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.app_lifecycle by `make dashboard`.
+// Generated from shoal.model.api.apps.lifecycle by `make dashboard`.
 
 export interface RunEvent {
   ID: string;

@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.app_settings by `make dashboard`.
+// Generated from shoal.model.api.apps.settings by `make dashboard`.
 
 export interface SecretsChange {
   NoDeploy?: boolean;

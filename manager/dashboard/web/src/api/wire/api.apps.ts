@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.apps by `make dashboard`.
+// Generated from shoal.model.api.apps.deploys by `make dashboard`.
 
 export interface AppRemoval {
   Services?: string[];

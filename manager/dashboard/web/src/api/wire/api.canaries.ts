@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.canaries by `make dashboard`.
+// Generated from shoal.model.api.apps.canaries by `make dashboard`.
 
 export interface CanaryDecision {
   Version: number;

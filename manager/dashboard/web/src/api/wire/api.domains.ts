@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.domains by `make dashboard`.
+// Generated from shoal.model.api.apps.domains by `make dashboard`.
 
 export interface DomainChange {
   Add: string[];

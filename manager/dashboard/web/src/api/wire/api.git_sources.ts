@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.git_sources by `make dashboard`.
+// Generated from shoal.model.api.apps.git_sources by `make dashboard`.
 
 export interface LogEvent {
   Lines: string[];

@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.new_apps by `make dashboard`.
+// Generated from shoal.model.api.apps.new_apps by `make dashboard`.
 
 export interface NewApp {
   Text: string;

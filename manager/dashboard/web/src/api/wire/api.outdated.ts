@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.outdated by `make dashboard`.
+// Generated from shoal.model.api.apps.outdated by `make dashboard`.
 
 export interface OutdatedReport {
   Images: ImageStatus[];

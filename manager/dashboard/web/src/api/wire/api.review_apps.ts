@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.review_apps by `make dashboard`.
+// Generated from shoal.model.api.apps.review_apps by `make dashboard`.
 
 export interface ReviewStatus {
   Name: string;

@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.rollouts by `make dashboard`.
+// Generated from shoal.model.api.apps.rollouts by `make dashboard`.
 
 export interface RolloutStatus {
   Version: number;

@@ -1,4 +1,4 @@
-// Generated from shoal.model.api.services by `make dashboard`.
+// Generated from shoal.model.api.apps.services by `make dashboard`.
 
 export interface Preview {
   Difference: string[];

@@ -1,4 +1,4 @@
-// Generated from shoal.model.audit by `make dashboard`.
+// Generated from shoal.model.access.audit by `make dashboard`.
 
 export interface Entries {
   Entries: Entry[];

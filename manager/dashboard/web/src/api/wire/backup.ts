@@ -1,4 +1,4 @@
-// Generated from shoal.model.backup by `make dashboard`.
+// Generated from shoal.model.cluster_backups by `make dashboard`.
 
 export interface BackupStatus {
   Schedule: ScheduleSpec | null;

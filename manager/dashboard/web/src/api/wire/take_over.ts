@@ -1,4 +1,4 @@
-// Generated from shoal.model.take_over by `make dashboard`.
+// Generated from shoal.model.backups.take_over by `make dashboard`.
 
 export interface TakeOverStatus {
   IsPending: boolean;

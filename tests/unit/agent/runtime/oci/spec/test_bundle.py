@@ -18,7 +18,7 @@ from shoal.model.container import (
     WeightDevice,
 )
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.linux import CAPABILITIES, DEFAULT_CAPABILITIES
+from shoal.model.services.linux import CAPABILITIES, DEFAULT_CAPABILITIES
 
 PASSWD = "root:x:0:0::/root:/bin/sh\nweb:x:33:34::/srv:/bin/sh\n"
 GROUP = "root:x:0:\nweb:x:34:\nextra:x:44:web\n"

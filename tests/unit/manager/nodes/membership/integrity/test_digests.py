@@ -12,7 +12,7 @@ from shoal.common.engine_http.client_request import Request
 from shoal.common.host.config import HostConfig
 from shoal.common.host.store_socket import store_socket
 from shoal.model.api.quorum import StoreDigest
-from shoal.model.api.shoal_routes import HOST_STORE_DIGEST
+from shoal.model.api.routes.shoal_routes import HOST_STORE_DIGEST
 from tests.unit.manager.nodes.membership.integrity.test_copy_checks import Copy
 
 

@@ -1,0 +1,1 @@
+"""`shoal promote` and `shoal abort`, which end a canary release."""

@@ -1,0 +1,1 @@
+"""`shoal deploy`: loads, builds and sends a project."""

@@ -1,0 +1,92 @@
+"""Builds the images of a deploy, with a progress row for each."""
+
+from collections.abc import Sequence
+
+from shoal.cli.apps.progress.display import Display
+from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning, Output, Step, Transfer
+from shoal.cli.build.services import BuiltImage, build_services
+from shoal.cli.client.api import Client
+from shoal.cli.compose.implied_project import FALLBACK_IMAGE, with_fallback_server
+from shoal.cli.compose.project import Project
+from shoal.model.api.apps.deploys import Progress
+from shoal.model.errors import NotFound
+
+_MEGABYTE = 1_000_000
+
+
+async def build_images(
+    client: Client,
+    project: Project,
+    names: Sequence[str],
+    display: Display,
+    *,
+    no_cache: bool,
+    pull: bool,
+) -> dict[str, BuiltImage]:
+    rows = _Rows(display)
+    try:
+        built = await build_services(
+            client, project, names, rows.report, no_cache=no_cache, pull=pull
+        )
+    except BuildFailed as error:
+        fallback = with_fallback_server(project, rows.failed_step)
+        if fallback is None or not await _has_image(client, FALLBACK_IMAGE):
+            display.update(
+                Progress(kind="image", name=error.service, state="Error", failed=True)
+            )
+            raise
+        display.note(f"Caddy's image cannot be pulled, so {FALLBACK_IMAGE} serves the site.")
+        built = await build_services(
+            client, fallback, names, rows.report, no_cache=no_cache, pull=False
+        )
+    rows.move_on("")
+    return built
+
+
+class _Rows:
+    """Shows the progress events of sequential builds."""
+
+    def __init__(self, display: Display) -> None:
+        self._display = display
+        self._current = ""
+        self.failed_step = ""
+
+    def move_on(self, service: str) -> None:
+        if self._current not in ("", service):
+            self._display.update(
+                Progress(kind="image", name=self._current, state="Built", done=True)
+            )
+        self._current = service
+
+    def report(self, service: str, event: BuildEvent) -> None:
+        self.move_on(service)
+        match event:
+            case Output():
+                for line in event.text.splitlines():
+                    self._display.output(service, line)
+            case BuildWarning():
+                self._display.note(f"{service}: {event.text}")
+            case Step(state="failed"):
+                self.failed_step = self.failed_step or event.name
+            case _:
+                if detail := _detail(event):
+                    self._display.update(
+                        Progress(kind="image", name=service, state="Building", detail=detail)
+                    )
+
+
+async def _has_image(client: Client, name: str) -> bool:
+    try:
+        await client.get(f"/images/{name}/json", dict)
+    except NotFound:
+        return False
+    return True
+
+
+def _detail(event: Step | Transfer) -> str:
+    if isinstance(event, Step):
+        return event.name if event.state == "running" else ""
+    if event.current < _MEGABYTE:
+        return ""
+    total = f" of {event.total // _MEGABYTE}" if event.total else ""
+    return f"{event.name} {event.current // _MEGABYTE}{total} MB"

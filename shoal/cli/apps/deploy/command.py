@@ -1,0 +1,379 @@
+"""`shoal deploy`: builds and deploys a project, and waits until the app responds."""
+
+import argparse
+import asyncio
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, nullcontext
+from functools import partial
+from pathlib import Path
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from shoal.cli.apps.app_selection import APP_VARIABLE, app_variable
+from shoal.cli.apps.canaries import require_canaries
+from shoal.cli.apps.canary_flags import add_canary_arguments
+from shoal.cli.apps.deploy.bind_file_notices import code_notices
+from shoal.cli.apps.deploy.bind_files import BindFiles
+from shoal.cli.apps.deploy.builds import build_images
+from shoal.cli.apps.deploy.compose_variables import ignored_variables
+from shoal.cli.apps.deploy.domain_flag import (
+    parse_domain_flags,
+    reads_of_domains,
+    remembered_domains,
+    with_domains,
+)
+from shoal.cli.apps.deploy.failed_deploy import (
+    connect_and_note,
+    note_failed_deploy,
+    noting_failure,
+)
+from shoal.cli.apps.deploy.file_rows import FileRows
+from shoal.cli.apps.deploy.last_cluster import Visit, check_cluster
+from shoal.cli.apps.deploy.options import DeployOptions
+from shoal.cli.apps.deploy.replication_check import check_manager_replicates
+from shoal.cli.apps.deploy.request import (
+    check_file_support,
+    deploy_request,
+    last_exposed_ports,
+    services_to_deploy,
+)
+from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
+from shoal.cli.apps.dry_run import report_plan
+from shoal.cli.apps.json_result import add_json_result, current_result
+from shoal.cli.apps.progress.display import open_display, say
+from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
+from shoal.cli.apps.report import report, warn
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
+from shoal.cli.apps.targets import find_target, list_replicas
+from shoal.cli.build.planning import plan_builds
+from shoal.cli.build.services import exposed_ports
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import (
+    add_connection_arguments,
+    expect_connections,
+    run_with_client,
+)
+from shoal.cli.client.version_check import require_release
+from shoal.cli.compose import implied_project
+from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.watch.rules import Rule, watch_rules
+from shoal.cli.watch.watcher import Deployment, Running, watch
+from shoal.common.compose.file_reader import STDIN
+from shoal.common.masked_text import masking_errors
+from shoal.model.api.apps.deploys import DeployRequest, Plan, Verdict
+from shoal.model.api.apps.review_apps import ReviewRequest
+from shoal.model.api.routes.shoal_routes import APP_PLAN, INGRESS_STATUS, SETTINGS_REVEAL
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
+from shoal.model.ingress.api import IngressStatus
+
+_SWITCHES = {
+    "--no-deps": "do not deploy the dependencies of the named services",
+    "--remove-orphans": "remove services that are no longer in the project",
+    "--force-recreate": "replace tasks even if nothing has changed",
+    "--no-backup": "do not back up the app's volumes before an image changes",
+    "--no-cache": "build without the cache",
+    "--upgrade-data": "stop the app, and convert PostgreSQL's data to its new major version",
+    "--pull": "always pull the latest base images",
+}
+
+
+class Caller:
+    """The steps in which a deploy from git differs from a user's."""
+
+    def adapt(self, project: Project) -> Project:
+        return project
+
+    def rollout(
+        self, client: Client, project: Project, options: DeployOptions
+    ) -> RolloutClient:
+        return RolloutClient(client, project.name, yes=options.yes)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_list = partial(add, action="append", default=[])
+    add(
+        "services",
+        nargs="*",
+        metavar="SERVICE",
+        help="deploy only these and their dependencies",
+    )
+    add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
+    add(
+        "-p",
+        "--name",
+        "-a",
+        "--app",
+        dest="name",
+        default="",
+        metavar="APP",
+        help=f"default: {APP_VARIABLE}, or the project or directory name",
+    )
+    add_list(
+        "--domain",
+        metavar="[SERVICE=]DOMAIN",
+        help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
+    )
+    add_list("--host", dest="domain", help=argparse.SUPPRESS)  # the older spelling
+    add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
+    add("--review", metavar="NAME", help="deploy a separate copy, with its own URL and data")
+    add(
+        "--review-domain",
+        default="",
+        metavar="DOMAIN",
+        help="serve review apps at names below DOMAIN; later ones keep it",
+    )
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument(
+        "--dry-run", action="store_true", help="show the changes without applying them"
+    )
+    mode.add_argument(
+        "--watch", action="store_true", help="after deploying, watch files (develop.watch)"
+    )
+    add_list("--profile", help="enable the services of this profile")
+    add_list(
+        "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
+    )
+    add(
+        "--project-directory",
+        type=Path,
+        metavar="PATH",
+        help="default: the first compose file's directory",
+    )
+    for flag, meaning in _SWITCHES.items():
+        add(flag, action="store_true", help=meaning)
+    add_canary_arguments(parser, can_hold=True)
+    add_skip_data_check(parser)
+    add_rollout_arguments(parser)
+    add_connection_arguments(parser)
+    expect_connections(parser, 3)  # two for a build, then one for the rollout
+    parser.set_defaults(action=_run)
+    add_json_result(parser)
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    if conflict := _conflict_of_flags(arguments):
+        say(f"shoal deploy: error: {conflict}")
+        return 2
+    try:
+        folder = project_folder(arguments, os.environ)
+    except UnreadableProject as error:
+        if error.app and not arguments.dry_run and arguments.review is None:
+            connect_and_note(arguments, error.app)
+        raise
+    current_result().app = folder.name
+    return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
+
+
+def _conflict_of_flags(arguments: argparse.Namespace) -> str:
+    if arguments.watch and arguments.json:
+        return "--watch cannot be combined with --json"
+    if arguments.watch and arguments.canary.holds:
+        return "--watch cannot be combined with --canary or --preview"
+    if arguments.upgrade_data and (arguments.watch or arguments.canary.holds):
+        return "--upgrade-data cannot be combined with --watch, --canary or --preview"
+    if arguments.review is None:
+        return "--review-domain needs --review NAME" if arguments.review_domain else ""
+    if arguments.watch or arguments.canary.holds:
+        return "--review cannot be combined with --watch, --canary or --preview"
+    return ""
+
+
+def project_folder(
+    arguments: argparse.Namespace, environment: Mapping[str, str]
+) -> ProjectFolder:
+    return ProjectFolder(
+        ProjectOptions(
+            directory=Path.cwd(),
+            environment=environment,
+            files=arguments.file,
+            stdin=sys.stdin.buffer.read() if STDIN in arguments.file else b"",
+            name=arguments.name or app_variable(),
+            project_directory=arguments.project_directory,
+            env_files=arguments.env_file,
+            profiles=arguments.profile,
+            services=arguments.services,
+        )
+    )
+
+
+async def deploy_folder(
+    caller: Caller, folder: ProjectFolder, client: Client, arguments: argparse.Namespace
+) -> int:
+    options = convert(arguments, DeployOptions, from_attributes=True)
+    visit = await check_cluster(client, folder.directory, arguments)
+    review = None
+    if arguments.review is not None:
+        request = ReviewRequest(
+            name=arguments.review, domain=arguments.review_domain, dry_run=options.dry_run
+        )
+        review = await ReviewDeploy.begin(client, folder, request)
+    app = review.existing_app if review else folder.name
+    if not review:
+        client.read_ahead(SETTINGS_REVEAL.path(app=app), *reads_of_domains(app))
+    with ExitStack() as at_end:
+        async with (
+            noting_failure(client, app) if app and not options.dry_run else nullcontext()
+        ):
+            project = await (review or folder).load(client)
+            ignored = ignored_variables(
+                project.environment, removes_orphans=options.remove_orphans
+            )
+            for warning in reversed(warning_notices((*project.warnings, *ignored))):
+                at_end.callback(warn, warning)
+            project = caller.adapt(await _prepared(project, client, options))
+            project = await asyncio.to_thread(review.adapt, project) if review else project
+        if options.dry_run:
+            return await _dry_run(client, project, options)
+        rollout = caller.rollout(client, project, options)
+        if not options.watch:
+            async with review.claimed(rollout) if review else nullcontext():
+                return await _deploy(rollout, project, options, visit)
+        async with noting_failure(client, project.name):
+            rules = watch_rules(project, services_to_deploy(project, options))
+        status = await _deploy(rollout, project, options, visit)
+    return status or await _watch(client, project, options, rules)
+
+
+async def _prepared(project: Project, client: Client, options: DeployOptions) -> Project:
+    await check_manager_replicates(client, project)
+    if options.upgrade_data:
+        await require_release(client, "0.5", "--upgrade-data")
+    if feature := _release_feature(project, options):
+        await require_canaries(client, project.name, feature)
+    domains = parse_domain_flags(project, options.domain, options.services)
+    for service, domain in (await remembered_domains(client, project)).items():
+        if service not in domains:
+            say(
+                f"{service} keeps --domain {domain} from an earlier deploy."
+                " Use --domain none to remove it."
+            )
+            domains[service] = domain
+    project = with_domains(project, domains)
+    if not options.watch:
+        for notice in code_notices(project, services_to_deploy(project, options)):
+            say(notice)
+    return project
+
+
+def _release_feature(project: Project, options: DeployOptions) -> str:
+    """Return a flag that an older manager would ignore, or a key that it would call unknown."""
+    if options.canary.holds:
+        return "--preview" if options.canary.preview else "--canary"
+    used = (key for service in project.services.values() for key in service)
+    return next((key for key in used if key in ("x-shoal-release", "x-shoal-scale")), "")
+
+
+async def _deploy(
+    rollout: RolloutClient, project: Project, options: DeployOptions, visit: Visit | None = None
+) -> int:
+    client = rollout.client
+    try:
+        status = await report(rollout, _build_and_apply(rollout, project, options))
+    except (Exception, asyncio.CancelledError):
+        if not rollout.is_stored:  # a stored rollout goes on, and may succeed
+            await note_failed_deploy(client, project.name)
+        raise
+    finally:
+        if visit and rollout.has_begun:
+            visit.remember()
+    if status:
+        await note_failed_deploy(client, project.name)
+    if options.domain and not rollout.has_begun:
+        say("--domain was not saved. Pass it again with the next deploy.")
+    return status
+
+
+async def _build_and_apply(
+    rollout: RolloutClient, project: Project, options: DeployOptions
+) -> Verdict:
+    names = services_to_deploy(project, options)
+    request = await deploy_request(project, options, say)
+    await check_file_support(rollout.client, request, say)
+    with open_display(f"Deploying {project.name}", options.progress) as display:
+        rows = FileRows(display)
+        files = BindFiles(rollout.client, project, rows)
+        request = replace(request, binds=await files.read(request))
+        rows.show_unchanged()
+        # Validate before the slow build and upload. Only a plan lists confirmed risks again.
+        if request.unbuilt or files.needs_upload or rollout.confirmed:
+            plan = await _plan(rollout.client, project, request)
+            await rollout.confirm_risks(plan.risks, display)
+        with masking_errors(project.variables.stored):
+            built = await build_images(
+                rollout.client,
+                project,
+                names,
+                display,
+                no_cache=options.no_cache,
+                pull=options.pull,
+            )
+        if _publishes_exposed_ports(project):
+            exposed = await exposed_ports(rollout.client, built[implied_project.SERVICE])
+            project = implied_project.with_published_ports(project, exposed)
+            if not exposed:
+                display.note("The image has no EXPOSE, so the app publishes no port.")
+        images = {service: image.name for service, image in built.items()}
+        request = replace(request, document=project.document, images=images, unbuilt=())
+        request = replace(request, binds=await files.upload())
+        return await rollout.run(request, display, names, options.email)
+
+
+def _publishes_exposed_ports(project: Project) -> bool:
+    return (
+        project.is_implied and WIRE_DOMAIN_KEY not in project.services[implied_project.SERVICE]
+    )
+
+
+async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
+    builds = plan_builds(project, request.unbuilt)  # rejects an invalid `build`
+    tags = tuple(tag for build in builds.values() for tag in build.tags)
+    request = replace(request, build_tags=tags)
+    return await client.call("POST", APP_PLAN.path(app=project.name), Plan, body=request)
+
+
+async def _dry_run(client: Client, project: Project, options: DeployOptions) -> int:
+    if _publishes_exposed_ports(project):
+        exposed = await last_exposed_ports(client, project)
+        project = implied_project.with_published_ports(project, exposed)
+    request = await deploy_request(project, options, say)
+    await check_file_support(client, request, say)
+    with open_display(f"Reading {project.name}", options.progress) as display:
+        binds = await BindFiles(client, project, FileRows(display)).read(request)
+    plan = await _plan(client, project, replace(request, binds=binds))
+    notes = []
+    has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
+    if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
+        notes.append("The ingress would be enabled and use ports 80 and 443 on every node.")
+    summary = "This was a dry run: nothing was built or changed."
+    return report_plan(project.name, plan, summary, notes)
+
+
+async def _watch(
+    client: Client, project: Project, options: DeployOptions, rules: list[Rule]
+) -> int:
+    async def redeploy(changed: Project, services: Sequence[str]) -> None:
+        again = replace(
+            options, services=services, no_deps=True, no_cache=False, email="", domain=()
+        )
+        await _deploy(RolloutClient(client, changed.name, yes=options.yes), changed, again)
+
+    async def running(service: str) -> Running:
+        target = await find_target(client, f"{project.name}/{service}")
+        replicas = await list_replicas(client, target)
+        live = {
+            replica.container_id: replica.name
+            for replica in replicas
+            if replica.is_wanted and replica.is_live
+        }
+        return Running(target.services[0].image, live)
+
+    try:
+        await watch(client, project, rules, Deployment(redeploy, running), say)
+    finally:
+        say(f"\nNo longer watching; {project.name} keeps running.")
+    return 0

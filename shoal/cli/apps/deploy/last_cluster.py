@@ -1,0 +1,121 @@
+"""Remembers the clusters to which each project folder went, and warns before it goes elsewhere.
+
+The record is beside the saved clusters, never in the folder.
+"""
+
+import argparse
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from shoal.cli.apps.progress.display import say
+from shoal.cli.client.api import Client
+from shoal.cli.client.endpoint import TokenEndpoint, UnixEndpoint
+from shoal.cli.client.saved_clusters import SavedCluster, clusters_file, locked
+from shoal.cli.client.selection import named_cluster, readable_clusters, select, state_if_told
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.linux.synced_files import replace_file
+from shoal.model.errors import FailedPrecondition
+
+_MAX_FOLDERS = 1000
+_MAX_CLUSTERS = 20
+
+
+class Destination(msgspec.Struct, frozen=True):
+    """A cluster by its `ClusterIdentity.key`, and what it was called at the time."""
+
+    key: str
+    name: str
+
+
+_Folders = dict[str, list[Destination]]
+"""Both the folders and their clusters are in the order of their last deploy."""
+
+
+class Visit(NamedTuple):
+    """A deploy of a folder. `destination` is None if it is not to be remembered."""
+
+    folder: str
+    destination: Destination | None = None
+    is_saved: bool = False
+
+    def remember(self) -> None:
+        if (new := self.destination) is None or _read().get(self.folder, [])[-1:] == [new]:
+            return
+        try:
+            with locked(path := _file()):
+                folders = _read()
+                earlier = [old for old in folders.pop(self.folder, ()) if old.key != new.key]
+                folders[self.folder] = [*earlier, new][-_MAX_CLUSTERS:]
+                kept = dict(list(folders.items())[-_MAX_FOLDERS:])
+                replace_file(path.resolve(), msgspec.json.encode(kept))
+        except FailedPrecondition as error:
+            if self.is_saved:  # a script that names its host may have no home directory
+                say(f"warning: this folder's cluster is not remembered: {error}")
+
+
+async def check_cluster(
+    client: Client, directory: Path, arguments: argparse.Namespace
+) -> Visit:
+    """Treat a deploy as a risky change if the folder last went to another cluster.
+
+    A cluster that the user names is only questioned the first time. With an explicit host there
+    is no question at all, since scripts on a terminal would stop at it.
+    """
+    folder = _folder_key(directory)
+    target, saved = select(arguments), readable_clusters()
+    is_on_a_host = isinstance(target, UnixEndpoint) and not saved.clusters
+    if is_on_a_host or isinstance(target, TokenEndpoint):  # there is no other cluster to mean
+        return Visit(folder)
+    is_saved = isinstance(target, SavedCluster)
+    if isinstance(target, SavedCluster):
+        key = target.id
+    else:
+        key = (await state_if_told(client)).cluster.key
+    if not key:
+        return Visit(folder)
+
+    def destination(key: str, otherwise: str) -> Destination:
+        cluster = saved.of_cluster_id(key)
+        return Destination(key, cluster.name if cluster else otherwise)
+
+    new, earlier = destination(key, client.url), _read().get(folder, [])
+    is_default = is_saved and named_cluster(arguments) is None
+    expected = earlier[-1:] if is_default else earlier
+    if earlier and saved.clusters and all(old.key != key for old in expected):
+        old = destination(earlier[-1].key, earlier[-1].name)
+        is_old_saved = saved.of_cluster_id(old.key) is not None
+        warning = _warning(old, new, is_old_saved=is_old_saved)
+        if is_saved and has_terminal() and not (arguments.yes or arguments.dry_run):
+            await confirm([warning])
+        else:
+            say(warning)
+    return Visit(folder, new, is_saved)
+
+
+def _warning(old: Destination, new: Destination, *, is_old_saved: bool) -> str:
+    text = (
+        f"warning: this folder was last deployed to the cluster {old.name}, and now goes to"
+        f" {'another one of that name' if old.name == new.name else new.name}"
+    )
+    if old.key.partition("/")[0] == new.key.partition("/")[0]:
+        text += ". One of them was created from a backup of the other"
+    return f"{text}. For {old.name}, pass --cluster {old.name}" if is_old_saved else text
+
+
+def _folder_key(directory: Path) -> str:
+    return os.fsencode(directory.resolve()).decode(errors="backslashreplace")
+
+
+def _file() -> Path:
+    return clusters_file(os.environ).with_name("folders.json")
+
+
+def _read() -> _Folders:
+    """A missing or damaged file has no folders, and the next deploy replaces it."""
+    try:
+        return msgspec.json.decode(_file().read_bytes(), type=_Folders)
+    except (OSError, msgspec.MsgspecError, UnicodeError, RecursionError):
+        return {}

@@ -1,0 +1,93 @@
+"""Builds a deploy request from a project and the command line."""
+
+import asyncio
+import stat
+from collections.abc import Callable
+from typing import Any
+
+from shoal.cli.apps.deploy.options import DeployOptions
+from shoal.cli.apps.registry_logins import credentials_for
+from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import has_release, require_release
+from shoal.cli.compose import implied_project
+from shoal.cli.compose.origin import project_commit, project_origin
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.referenced_files import local_modes
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.errors import NotFound
+from shoal.model.formats.wording import first_names
+
+
+def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
+    """Return the named services and their dependencies, or all services."""
+    names = list(dict.fromkeys(options.services or project.services))
+    pending = [] if options.no_deps else names.copy()
+    while pending:
+        for needed in project.services[pending.pop()].get("depends_on") or ():
+            if needed in project.services and needed not in names:
+                names.append(needed)
+                pending.append(needed)
+    return names
+
+
+async def deploy_request(
+    project: Project, options: DeployOptions, warn: Callable[[str], None]
+) -> DeployRequest:
+    """Return the deploy request, without built images yet."""
+    services = {name: project.services[name] for name in services_to_deploy(project, options)}
+    images = [str(service["image"]) for service in services.values() if "image" in service]
+    return DeployRequest(
+        document=project.document,
+        files=project.files,
+        file_modes=await asyncio.to_thread(local_modes, project.files, project.directory),
+        written=project.written,
+        variables=project.variables,
+        unbuilt=tuple(name for name, service in services.items() if "build" in service),
+        credentials=await credentials_for(images, warn),
+        services=tuple(options.services),
+        no_deps=options.no_deps,
+        inactive_services=tuple(project.inactive_services),
+        upgrade_data=options.upgrade_data,
+        skip_data_check=options.skip_data_check,
+        remove_orphans=options.remove_orphans,
+        force_recreate=options.force_recreate,
+        no_backup=options.no_backup,
+        timeout=options.timeout,
+        canary=options.canary,
+        origin=await asyncio.to_thread(project_origin, project.directory),
+        commit=await asyncio.to_thread(project_commit, project.directory),
+    )
+
+
+async def check_file_support(
+    client: Client, request: DeployRequest, warn: Callable[[str], None]
+) -> None:
+    """Refuse directories as secrets, and warn of lost owners, if the manager is too old."""
+    for section in ("secrets", "configs"):
+        for key, declared in request.document.get(section, {}).items():
+            is_sent = "file" in declared and not declared.get("external")
+            if is_sent and not request.files.get(declared["file"]):
+                await require_release(
+                    client, "0.6", f"{section}.{key}: an empty file or a directory"
+                )
+    private = [
+        path
+        for path, local in request.file_modes.items()
+        if local.owner is not None and not local.mode & stat.S_IROTH
+    ]
+    if private and not await has_release(client, "0.6"):
+        warn(
+            f"warning: {client.url} runs a Shoal before 0.6, which mounts"
+            f" {first_names(private, 5)} as root's and readable for all. Upgrade the managers,"
+            " or set uid, gid and mode under the service's secrets."
+        )
+
+
+async def last_exposed_ports(client: Client, project: Project) -> list[str]:
+    """Return the ports that the last built image exposes, without a Compose file."""
+    path = f"/images/{project.name}-{implied_project.SERVICE}/json"
+    try:
+        image = await client.get(path, dict[str, Any])
+    except NotFound:
+        return []
+    return list(image["Config"].get("ExposedPorts") or ())

@@ -1,0 +1,1 @@
+"""Shows progress on stderr, on a terminal or line by line."""

@@ -1,0 +1,18 @@
+"""The text of progress lines and notices, safe for a terminal."""
+
+from shoal.common.error_text import printable
+from shoal.model.api.apps.deploys import Progress
+
+
+def plain_text(line: str) -> str:
+    """Return a line without colors, tabs and control characters."""
+    text = line.rstrip()
+    if not text.isprintable():
+        from rich.text import Text  # slow to import, and most lines do not need it
+
+        text = Text.from_ansi(text).plain.expandtabs()
+    return " " * (len(text) - len(text.lstrip())) + printable(text)
+
+
+def subject(progress: Progress) -> str:
+    return printable(f"{progress.kind.capitalize()} {progress.name}")

@@ -1,0 +1,1 @@
+"""Commands that reach into an app's tasks: `exec`, `forward`, `logs` and `run`."""

@@ -1,0 +1,106 @@
+"""Reads logs: through the search of all nodes, or one task's as `docker` does."""
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import aclosing
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from shoal.cli.apps.targets import Replica, service_spec
+from shoal.cli.client.api import Client, Query
+from shoal.cli.client.json_lines import json_lines
+from shoal.common.engine_http.frames import SYSTEM_ERROR
+from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.missing_answers import LINES, MissingAnswer
+from shoal.model.api.routes.shoal_routes import LOG_SEARCH
+from shoal.model.errors import ErrorCode, InvalidArgument, Unavailable
+from shoal.model.logs.search import MAX_LIMIT, LogPage
+
+_PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
+_QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
+
+
+class LogLine(NamedTuple):
+    """A log line without its newline; a long line's continuation has no task or timestamp."""
+
+    task_id: str
+    timestamp: bytes
+    text: bytes
+
+
+async def read_log(
+    client: Client, service: ServiceStatus, query: Mapping[str, str], replica: Replica
+) -> AsyncIterator[list[LogLine]]:
+    """Stream a task's log lines. Raise Unavailable at the end if its node does not respond."""
+    container = (await service_spec(client, service)).task_template.container_spec
+    splitter = LineSplitter(terminal=container is not None and container.tty)
+    path = f"/tasks/{replica.task_id}/logs"
+    async with client.stream("GET", path, query={**_QUERY, **query}) as chunks:
+        async for chunk in chunks:
+            lines = list(splitter.feed(chunk))
+            yield [_parse(line) for stream, line in lines if stream != SYSTEM_ERROR]
+            if lines and lines[-1][0] == SYSTEM_ERROR:
+                missing = MissingAnswer(LINES, replica.host, _reason(lines[-1][1]))
+                raise Unavailable(str(missing))
+    yield [_parse(line) for _, line in splitter.last_line()]
+
+
+def _reason(swarm_error: bytes) -> str:
+    """Return why a node's logs are missing, from the sentence with which Swarm ends a log."""
+    return swarm_error.decode(errors="replace").split(" is not available: ", 1)[-1].strip()
+
+
+async def search_logs(
+    client: Client, query: Sequence[tuple[str, str]], after: str, *, follow: bool
+) -> AsyncIterator[LogPage]:
+    """Yield all matching lines by time, up to a page without `next`; then, maybe, new ones."""
+    words = [*query, ("whole", "1"), ("limit", str(MAX_LIMIT))]
+    if not follow:
+        asked = ""
+        while after != asked:  # a manager before 0.4 sends one page for each request
+            asked = after
+            async for page in _pages(client, [*words, ("after", asked)]):
+                after = page.next
+                yield page
+            if not after:
+                return
+    else:
+        try:
+            async for page in _pages(client, [*words, ("after", after), ("follow", "1")]):
+                yield page
+        except InvalidArgument as error:
+            if error.code != ErrorCode.FOLLOW_WITH_RANGE:
+                raise
+            async for page in _follow_on_old_manager(client, query, after):
+                yield page
+    raise Unavailable(f"the manager at {client.url} has stopped responding")
+
+
+async def _follow_on_old_manager(
+    client: Client, query: Sequence[tuple[str, str]], after: str
+) -> AsyncIterator[LogPage]:
+    """Before 0.4, a follower begins with the last lines, of which some were read already."""
+    async for page in search_logs(client, query, after, follow=False):
+        after = page.lines[-1].time if page.lines else after
+        yield page
+    async for page in _pages(client, [*query, ("limit", str(MAX_LIMIT)), ("follow", "1")]):
+        yield replace(page, lines=tuple(line for line in page.lines if line.time > after))
+
+
+async def _pages(client: Client, query: Query) -> AsyncGenerator[LogPage, None]:
+    async with (
+        client.stream("GET", LOG_SEARCH.path(), query=query) as chunks,
+        aclosing(json_lines(chunks, LogPage, silence=None)) as pages,
+    ):
+        async for page in pages:
+            yield page
+
+
+def _parse(line: bytes) -> LogLine:
+    line = line.removesuffix(b"\n").removesuffix(b"\r")
+    prefix = _PREFIX.match(line)
+    if prefix is None:
+        return LogLine("", b"", line)
+    return LogLine(prefix[2].decode(), prefix[1], line[prefix.end() :])

@@ -1,0 +1,134 @@
+"""`shoal run`: runs a command in a one-off task of a service, and returns its exit status."""
+
+import argparse
+import asyncio
+import shlex
+import sys
+from collections.abc import AsyncIterator
+from contextlib import aclosing, suppress
+from typing import Any
+
+from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.targets import find_service, target_name
+from shoal.cli.apps.tasks.run_events import until_created
+from shoal.cli.apps.tasks.terminal import (
+    add_process_arguments,
+    choose_tty,
+    copy_streams,
+    variables,
+)
+from shoal.cli.client.api import Client
+from shoal.cli.client.json_lines import json_lines
+from shoal.cli.subcommands import set_action
+from shoal.common.error_text import printable
+from shoal.model.api.apps.lifecycle import RunEvent, RunRequest
+from shoal.model.api.routes.shoal_routes import APP_RUN, APP_RUN_START
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
+from shoal.model.stored_causes import Why, parse_cause
+
+_NO_DETACH_KEYS = {"detachKeys": "ctrl-@,ctrl-^,ctrl-_,ctrl-@"}
+"""Nobody types these. Docker's default would hold back Ctrl-P, which shells use."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_process_arguments(parser)
+    add("--entrypoint", metavar="COMMAND", help='replace the entrypoint; "" removes it')
+    add("--no-volumes", action="store_true", help="do not mount the service's data")
+    add("--rm", action="store_true", help=argparse.SUPPRESS)  # Compose's flag; always the case
+    add_app_argument(parser)
+    set_action(parser, _run, prepare=choose_tty)
+    add("target", type=target_name, metavar="SERVICE")
+    add(
+        "program",
+        nargs=argparse.REMAINDER,
+        metavar="COMMAND",
+        help="default: the service's command",
+    ).required = False
+
+
+async def _run(client: Client, arguments: argparse.Namespace) -> int:
+    try:
+        app, service = await find_service(client, arguments, arguments.target)
+    except NotFound:
+        from shoal.cli.apps.tasks.undeployed_service import (
+            explain_if_undeployed,  # it loads YAML
+        )
+
+        await explain_if_undeployed(client, arguments)
+        raise
+    request = RunRequest(
+        service=service.name,
+        command=tuple(arguments.program),
+        entrypoint=_entrypoint(arguments.entrypoint),
+        env=tuple(variables(arguments)),
+        user=arguments.user,
+        workdir=arguments.workdir,
+        tty=arguments.tty,
+        no_volumes=arguments.no_volumes,
+    )
+    async with (
+        client.stream("POST", APP_RUN.path(app=app), body=request) as chunks,
+        # No timeout: a pager that does not read blocks this process, for any time.
+        aclosing(json_lines(chunks, RunEvent, silence=None)) as events,
+    ):
+        event = await until_created(events, "the command was not run")
+        path = f"/containers/{event.container_id}"
+        query = dict.fromkeys(("stream", "stdin", "stdout", "stderr"), "1")
+        async with (
+            client.hijack(f"{path}/attach", query=query | _NO_DETACH_KEYS) as streams,
+            asyncio.TaskGroup() as group,
+        ):
+            await client.send("POST", APP_RUN_START.path(app=app, id=event.id))
+            has_started = asyncio.Event()
+            ending = group.create_task(_until_ended(events, has_started))
+            if not (arguments.interactive or arguments.tty):
+                streams[1].write_eof()
+            await copy_streams(client, path, streams, arguments, has_started)
+            is_cut_off = not ending.done() and await _is_running(client, path)
+            if is_cut_off:
+                print("shoal: lost the command's output; waiting for its end", file=sys.stderr)
+    event = ending.result()
+    has_exited = parse_cause(event.message).kind in (Why.EXITED, Why.EXITED_BECAUSE)
+    if event.exit_code and not has_exited:  # it never ran
+        print(f"shoal: {printable(event.message)}", file=sys.stderr)
+    return event.exit_code or int(is_cut_off)
+
+
+async def _is_running(client: Client, path: str) -> bool:
+    """Whether the command has outlived the connection, as after a restart of its agent."""
+    try:
+        return bool((await client.get(f"{path}/json", dict[str, Any]))["State"]["Running"])
+    except NotFound:  # it has ended, and its task was already removed
+        return False
+    except ClusterError:
+        return True
+
+
+def _entrypoint(text: str | None) -> tuple[str, ...]:
+    try:
+        return () if text is None else tuple(shlex.split(text)) or ("",)
+    except ValueError as error:
+        raise InvalidArgument(f"--entrypoint: {str(error).lower()}") from error
+
+
+async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:
+    """Return the event that has the exit code."""
+    with suppress(Unavailable):
+        async for event in events:
+            if event.has_started:
+                has_started.set()
+            if event.error:
+                raise FailedPrecondition(event.error)
+            if event.exit_code is not None:
+                return event
+    raise Unavailable(
+        "lost the connection to the manager, so the command's result is unknown; if it still"
+        " runs, it is stopped within two minutes"
+    )

@@ -1,0 +1,1 @@
+"""Surveys hosts over ssh, and installs Shoal's package on them."""

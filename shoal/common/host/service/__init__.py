@@ -1,0 +1,1 @@
+"""Shoal as it is installed on a host: its package's builds, and its systemd unit."""

@@ -1,0 +1,1 @@
+"""Requests and responses about apps, their services and their git sources."""

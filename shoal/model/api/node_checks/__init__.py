@@ -1,0 +1,1 @@
+"""What an agent answers when a manager asks what its host has or can do."""

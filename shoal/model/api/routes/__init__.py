@@ -1,0 +1,1 @@
+"""The declarations of all routes, with their roles."""

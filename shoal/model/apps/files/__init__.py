@@ -1,0 +1,1 @@
+"""The files that a project brings: Compose files, bind mounts, secrets and configs. Pure."""

@@ -1,0 +1,203 @@
+"""Bind mounts of the project folder: API types, and their form in service specs. Pure.
+
+Nodes do not have the folder. A read-only bind becomes the mount of an image that holds the
+files. A writable bind becomes a volume, which the agent seeds from such images before a task
+starts.
+
+    POST /shoal/v1/apps/APP/binds      DeployRequest -> a list of BindRoot; changes nothing
+    POST /shoal/v1/files?name=NAME     a tar stream -> UploadedFiles; stores it as an image
+    GET  /shoal/v1/volume/seed?name=   SeedState of a volume on one host
+"""
+
+import posixpath
+import re
+from collections.abc import Iterator
+from enum import StrEnum
+
+from shoal.model.apps.files.sent_files import EditReport, SentFiles
+from shoal.model.container import Mount
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
+from shoal.model.spec.service import ServiceSpec
+
+MAX_CONTENT_BYTES = 100 << 30
+"""The limit for the files of one bind."""
+MAX_KEPT_UNTRACKED_BYTES = 32 << 20
+"""Untracked files above this size count as data: their image is deleted once it is applied."""
+
+CONTENT_ROOT = "files"
+"""An uploaded image's only top-level entry, which holds the bind's file or directory."""
+
+CONTAINER_USER = 0x7FFF_FFFE
+"""Placeholder uid and gid for "the container's user", since Docker Desktop ignores owners."""
+
+PATH_LABEL = "io.shoal.bind.path"
+"""Mount label that Shoal sets (`PATH`): The [project
+path](docs/reference/compose-keys.md#mounts) that the volume replaces.
+"""
+TRACKED_LABEL = "io.shoal.bind.tracked"
+"""Mount label that Shoal sets (`IMAGE`): The image with a project path's tracked files."""
+UNTRACKED_LABEL = "io.shoal.bind.untracked"
+"""Mount label that Shoal sets (`IMAGE`): The image with a project path's untracked files."""
+EDITS_LABEL = "io.shoal.bind.edits"
+"""Mount label that Shoal sets (`IMAGE`): The image with a project path's edited files."""
+SEED_LABELS = (TRACKED_LABEL, UNTRACKED_LABEL, EDITS_LABEL)
+
+_FILES_REPOSITORY = "shoal.invalid/files"
+_DATA_REPOSITORY = "shoal.invalid/data"
+_UPLOAD_NAME = re.compile(r"shoal\.invalid/(files|data):[0-9a-f]{64}")
+_MANIFEST_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
+
+
+class PathKind(StrEnum):
+    """The type of a bind's source in the project folder."""
+
+    MISSING = "missing"
+    DIRECTORY = "directory"
+    FILE = "file"
+
+
+class Content(SwarmJSON, frozen=True, kw_only=True):
+    """A set of files that is uploaded as one image.
+
+    Attributes:
+        digest: SHA-256, in hex, of names, modes and contents; not of modification times.
+        image: the name returned by the upload. Empty in a plan, and if the digest is `known`.
+    """
+
+    digest: str
+    files: int = 0
+    size: int = 0
+    image: str = ""
+
+
+class LocalBind(SwarmJSON, frozen=True, kw_only=True):
+    """The client's scan of a bind-mounted project path.
+
+    Attributes:
+        kind: a `PathKind`.
+        tracked: for a read-only root, all its files. For a volume, the root directory and the
+            files that Git tracks; None if the path is missing.
+        untracked: the other files of a volume. None if there are none, or if `is_written`.
+        is_written: the app has written to the volume, so untracked files were skipped.
+        edits: if `is_written`, the untracked files to update. None keeps the last ones.
+            Otherwise a copy of the small text files in `untracked`, if that is a data image.
+    """
+
+    kind: str
+    tracked: Content | None = None
+    untracked: Content | None = None
+    is_written: bool = False
+    edits: Content | None = None
+    report: EditReport = EditReport()
+
+
+class BindRoot(FullJSON, frozen=True, kw_only=True):
+    """A path of the project whose files the cluster needs.
+
+    Attributes:
+        path: relative to the project's folder and normalized: `.`, `./data` or `../shared`.
+        volume: the volume that backs it; empty for a read-only bind.
+        excluded: relative paths below it that are separate volumes. Only an empty mount point
+            is sent for each.
+        is_new: no node has the volume yet.
+        is_written: the app has written to the volume, so untracked files go only as edits.
+        known: digests of contents that need no upload.
+        sent: if `is_written`, what each copy of the volume has got from earlier deploys.
+        takes_edits: all managers know the image of `LocalBind.edits`.
+        why_unlisted: why `sent` lacks a copy.
+        has_pending_edits: the services have edits that the volume has not got yet, so `sent`
+            does not show whether they are still wanted.
+    """
+
+    path: str
+    volume: str = ""
+    excluded: tuple[str, ...] = ()
+    is_new: bool = False
+    is_written: bool = False
+    known: tuple[str, ...] = ()
+    sent: tuple[SentFiles, ...] = ()
+    takes_edits: bool = False
+    why_unlisted: str = ""
+    has_pending_edits: bool = False
+
+
+class UploadedFiles(FullJSON, frozen=True, kw_only=True):
+    """The response to a file upload: the image's name with its manifest digest."""
+
+    image: str
+
+
+class SeedState(FullJSON, frozen=True, kw_only=True):
+    """How a volume on one node differs from the files that deploys have seeded it with.
+
+    Attributes:
+        is_written: the app has written to it.
+        applied: the content digests of its latest seed.
+        changed: a sample of the seeded files that the app has changed or deleted.
+        left_out: a sample of the files that the last seeding skipped, to keep the app's
+            versions.
+        sent: only with `?files=1`, for a written volume that has a seed record.
+    """
+
+    exists: bool = False
+    is_written: bool = False
+    applied: tuple[str, ...] = ()
+    changed: tuple[str, ...] = ()
+    changed_count: int = 0
+    left_out: tuple[str, ...] = ()
+    left_out_count: int = 0
+    sent: SentFiles | None = None
+
+
+def image_name(content: Content, *, untracked: bool = False) -> str:
+    """Return the image name for uploading files, under a domain no registry can have."""
+    is_data = untracked and content.size > MAX_KEPT_UNTRACKED_BYTES
+    return f"{_DATA_REPOSITORY if is_data else _FILES_REPOSITORY}:{content.digest}"
+
+
+def content_digest(image: str) -> str:
+    """Return the `Content.digest` in the name of an uploaded image; empty for other images."""
+    repository, _, tag = image.partition("@")[0].partition(":")
+    return tag if repository in (_FILES_REPOSITORY, _DATA_REPOSITORY) else ""
+
+
+def is_upload_name(name: str) -> bool:
+    """Whether a name has the format of an uploaded file image."""
+    return _UPLOAD_NAME.fullmatch(name) is not None
+
+
+def is_uploaded(image: str) -> bool:
+    """Whether this references an uploaded file image, pinned by digest."""
+    name, _, digest = image.partition("@")
+    return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
+
+
+def folder_path(source: str, directory: str) -> str:
+    """Return an absolute path relative to the project's `directory`; empty if it is outside."""
+    path, top = posixpath.normpath(source), directory.rstrip("/")
+    return f".{path.removeprefix(top)}" if top and f"{path}/".startswith(f"{top}/") else ""
+
+
+def is_data_image(image: str) -> bool:
+    """Whether hosts keep the image only until a volume has been seeded from it."""
+    return image.startswith(f"{_DATA_REPOSITORY}:")
+
+
+def seed_images(mount: Mount) -> Iterator[str]:
+    """Yield the images from which a mount's volume is seeded, the tracked files first."""
+    labels = mount.volume_options.labels if mount.volume_options is not None else {}
+    yield from (labels[name] for name in SEED_LABELS if labels.get(name))
+
+
+def file_images(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the uploaded images that a service mounts, or seeds its volumes from."""
+    container = spec.task_template.container_spec
+    for mount in container.mounts if container is not None else ():
+        if mount.type == "image" and content_digest(mount.source):
+            yield mount.source
+        yield from seed_images(mount)
+
+
+def bind_path(mount: Mount) -> str:
+    """Return the project path that a volume backs; empty for other mounts."""
+    return mount.volume_options.labels.get(PATH_LABEL, "") if mount.volume_options else ""

@@ -1,0 +1,46 @@
+"""The passphrases that the backup schedule had before, until an admin revokes them."""
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shoal.model.cluster_backups import Destination
+from shoal.model.objects import KeyedObject
+
+REVOKE_FLAG = "--drop-old-passphrases"
+REVOKE_COMMAND = f"shoal backup schedule {REVOKE_FLAG}"
+
+
+class OldPassphrase(Struct, frozen=True, kw_only=True):
+    """A passphrase that the schedule used up to `until`.
+
+    Attributes:
+        sealed: the passphrase, encrypted with the data key. Only it identifies its restic keys.
+        storage: the `storage_name` of the place where it was used.
+        since: when it replaced another one, if that is known.
+    """
+
+    sealed: bytes
+    storage: str
+    location: str
+    since: datetime | None = None
+    until: datetime
+
+
+class OldPassphrases(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The replaced passphrases, the oldest first; keyed by `SCHEDULED`."""
+
+    table = "old-backup-passphrases"
+    passphrases: tuple[OldPassphrase, ...]
+
+
+class FormerSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The schedule that was turned off, until there is a new one; keyed by `SCHEDULED`.
+
+    Attributes:
+        sealed: its passphrase, encrypted with the data key. Its S3 keys are not kept.
+    """
+
+    table = "former-backup-schedule"
+    destination: Destination
+    sealed: bytes

@@ -1,0 +1,1 @@
+"""What is stored and reported about nodes and their machines."""

@@ -1,0 +1,58 @@
+"""Progress fits the terminal, and container and build output is shown as plain text."""
+
+import io
+
+import pytest
+from rich.cells import cell_len
+from rich.console import Console
+from rich.text import Text
+
+from shoal.cli.apps.progress.display import open_display
+from shoal.cli.apps.progress.display_text import plain_text
+from shoal.cli.apps.progress.terminal_display import TerminalDisplay
+from shoal.common.error_text import printable
+from shoal.model.api.apps.deploys import Progress
+
+
+def test_without_a_terminal_each_change_is_a_line(capsys: pytest.CaptureFixture[str]) -> None:
+    with open_display("Deploying", "auto") as display:
+        for state in ("Starting", "Starting", "Healthy"):
+            display.update(Progress(kind="service", name="web", state=state))
+        display.output("web", "\x1b[31mred\x1b[0m \x00")
+    lines = " Service web  Starting\n Service web  Healthy\n   web | red \\x00\n"
+    assert capsys.readouterr() == ("", lines)
+
+
+def test_on_a_terminal_each_object_has_one_row() -> None:
+    screen = io.StringIO()
+    console = Console(file=screen, width=50, height=20, color_system=None)
+    display = TerminalDisplay("Deploying shop", console)
+    display.update(Progress(kind="service", name="db", state="Starting"))
+    detail = "[/red]\n" + "語" * 60
+    display.update(
+        Progress(kind="service", name="web", state="Error", detail=detail, failed=True)
+    )
+    display.update(Progress(kind="service", name="db", state="Healthy", done=True))
+    console.print(display)
+    title, database, web = screen.getvalue().splitlines()
+    assert title == "[+] Deploying shop 1/2"
+    assert database.startswith(" ✔ Service db   Healthy")
+    assert web.startswith(" ✘ Service web  Error      [/red]\\n語")
+    assert cell_len(web) == cell_len(database) < 50
+
+
+def test_details_stay_aligned_beside_a_long_state() -> None:
+    screen = io.StringIO()
+    console = Console(file=screen, width=80, height=20, color_system=None)
+    display = TerminalDisplay("Deploying shop", console)
+    for name, state in (("web", "Running"), ("api", "Rolled back")):
+        display.update(Progress(kind="service", name=name, state=state, detail="1/1"))
+    console.print(display)
+    _, web, api = screen.getvalue().splitlines()
+    assert web.index("1/1") == api.index("1/1")
+
+
+def test_a_line_is_shown_as_the_terminal_library_would_decode_it() -> None:
+    for line in ("  two  words ", "", "[red]語", "a\tb", "10%\r20%", "\x1b[1m bold", "a\x08b"):
+        text = Text.from_ansi(line.rstrip()).plain.expandtabs()
+        assert plain_text(line) == " " * (len(text) - len(text.lstrip())) + printable(text)
