@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from scripts.benchmarks.comparison import (
+from scripts.benchmarks.tools.comparison import (
     SHOAL,
     Figures,
     Others,
@@ -31,7 +31,7 @@ from scripts.benchmarks.comparison import (
     summary,
     take_turns,
 )
-from scripts.benchmarks.host import Host, wait_until
+from scripts.benchmarks.tools.host import Host, wait_until
 from tests.contract.conftest import running_etcd
 
 HERE = Path(__file__).parent

@@ -22,10 +22,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import MEGABYTE, peak_megabytes, wait_until
 from scripts.benchmarks.recovery import recovery
+from scripts.benchmarks.tools.host import MEGABYTE, peak_megabytes, wait_until
 from tests.e2e.cluster import ROOT, Cluster, container_of
-from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 
 _FILES_PER_MEGABYTE, _ROWS_PER_MEGABYTE = 10, 1000
 _SAMPLE_SECONDS = 0.1

@@ -19,8 +19,8 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import TIMEOUT, Host, one_host, wait_until
-from scripts.benchmarks.ingress_load import Load
+from scripts.benchmarks.load.ingress_load import Load
+from scripts.benchmarks.tools.host import TIMEOUT, Host, one_host, wait_until
 from shoal.common.outbound.http_client import public_tls_context
 
 _SITE, _IMAGE = "site.test", "demo/web:1"

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host, peak_megabytes
+from scripts.benchmarks.tools.host import Host, one_host, peak_megabytes
 
 MEGABYTE = 1_000_000
 _FILES_PER_DIRECTORY = 500

@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.comparison import (
+from scripts.benchmarks.tools.comparison import (
     SHOAL,
     SWARM,
     Figures,
@@ -36,8 +36,8 @@ from scripts.benchmarks.comparison import (
     medians,
     take_turns,
 )
-from scripts.benchmarks.host import ROOT, Host
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.host import ROOT, Host
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from shoal.cli.build.services import build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.loading import load_project

@@ -47,8 +47,8 @@ from scripts.benchmarks import (
     store,
     volume,
 )
-from scripts.benchmarks.comparison import RUNTIMES, Others
 from scripts.benchmarks.cost import parts as cost
+from scripts.benchmarks.tools.comparison import RUNTIMES, Others
 
 
 def main() -> int:

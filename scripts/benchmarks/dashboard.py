@@ -11,9 +11,9 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page
 
-from scripts.benchmarks.host import Host, one_host, wait_until
 from scripts.benchmarks.idle import SETTLE
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.host import Host, one_host, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from scripts.dashboard_bundle import ensure_bundle
 from tests.e2e.dashboard.browser import TRANSFERRED_BYTES, Dashboard, chromium
 

@@ -22,9 +22,9 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import MEGABYTE, ROOT, TIMEOUT, Host, sandbox
-from scripts.benchmarks.ingress_load import ask
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.load.ingress_load import ask
+from scripts.benchmarks.tools.host import MEGABYTE, ROOT, TIMEOUT, Host, sandbox
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
 from tests.upgrade.versions import TODAY, Version, earlier

@@ -11,8 +11,8 @@ from contextlib import closing
 from typing import Any
 
 from scripts.benchmarks.failover import leader_name, summary
-from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
-from tests.knot import ZONE, Knot
+from scripts.benchmarks.tools.host import ROOT, Host, sandbox, wait_until
+from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 
 TARGET_SECONDS = 10.0

@@ -17,10 +17,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from scripts.benchmarks.change_observers import ChangeObservers
-from scripts.benchmarks.host import Host, sandbox, wait_until
 from scripts.benchmarks.memory import resident_mb
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.change_observers import ChangeObservers
+from scripts.benchmarks.tools.host import Host, sandbox, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 IMAGE, NETWORK = "demo/sleep:1", "bench"
 REPLICAS = 5

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from scripts.benchmarks.host import Host, sandbox, wait_until
+from scripts.benchmarks.tools.host import Host, sandbox, wait_until
 from tests.upgrade.versions import earlier
 
 REPLICAS = 20

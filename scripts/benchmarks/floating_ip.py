@@ -20,8 +20,8 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from scripts.benchmarks.failover import summary
-from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
-from scripts.benchmarks.visitor import Visitor, visiting
+from scripts.benchmarks.load.visitor import Visitor, visiting
+from scripts.benchmarks.tools.host import ROOT, Host, sandbox, wait_until
 from shoal.model.api.routes.shoal_routes import FLOATING_IP_STATUS
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 

@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from scripts.benchmarks.host import TIMEOUT
+from scripts.benchmarks.tools.host import TIMEOUT
 from shoal.common.clock import SystemClock
 from shoal.model.git.reviews import DEFAULT_LIMIT
 from tests.e2e.cluster import Cluster, build_images

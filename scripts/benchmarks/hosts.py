@@ -13,8 +13,8 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from scripts.benchmarks.host import Host, load_images, sandbox, wait_until
-from scripts.benchmarks.processor_time import machine_seconds, processor_seconds
+from scripts.benchmarks.tools.host import Host, load_images, sandbox, wait_until
+from scripts.benchmarks.tools.processor_time import machine_seconds, processor_seconds
 from tests.upgrade.versions import earlier
 
 MANAGERS = 3

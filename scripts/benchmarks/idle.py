@@ -13,10 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.comparison import SHOAL, Others, compared_clusters
-from scripts.benchmarks.host import Host
-from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import start_service
+from scripts.benchmarks.tools.comparison import SHOAL, Others, compared_clusters
+from scripts.benchmarks.tools.host import Host
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 SETTLE = 12.0  # seconds until startup work is done
 PARTS = {"single": (1, 0), "cluster": (3, 2)}

@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, sandbox, wait_until
+from scripts.benchmarks.tools.host import Host, sandbox, wait_until
 
 LAYERS = 4
 MEGABYTE = 1_000_000

@@ -18,8 +18,8 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from scripts.benchmarks.failover import leader_name
-from scripts.benchmarks.host import ROOT, TIMEOUT, Host, sandbox, wait_until
-from scripts.benchmarks.ingress_load import Chat, Load, ask, open_chat
+from scripts.benchmarks.load.ingress_load import Chat, Load, ask, open_chat
+from scripts.benchmarks.tools.host import ROOT, TIMEOUT, Host, sandbox, wait_until
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.traefik_source import PROXY_SERVICE

@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from typing import Any
 
-from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
+from scripts.benchmarks.tools.host import ROOT, Host, sandbox, wait_until
 
 
 def layers(count: int, files: int, rounds: int) -> dict[str, Any]:

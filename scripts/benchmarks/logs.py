@@ -15,8 +15,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.host import Host, one_host
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 FIRST_LINE_AT = datetime(2026, 1, 1, tzinfo=UTC)
 LINE = "GET /articles/2026/reading-logs-from-their-end HTTP/1.1 200 5120 0.0021"

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.comparison import compile_checkout
-from scripts.benchmarks.host import Host, sandbox
 from scripts.benchmarks.services import start_service
+from scripts.benchmarks.tools.comparison import compile_checkout
+from scripts.benchmarks.tools.host import Host, sandbox
 from tests.upgrade.versions import earlier
 
 SETTLE = 10.0  # seconds until startup memory is freed

@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import one_host, wait_until
-from scripts.benchmarks.network_paths import in_namespace_of
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.host import one_host, wait_until
+from scripts.benchmarks.tools.network_paths import in_namespace_of
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 IMAGE = "demo/sleep:1"
 NETWORK = "bench"

@@ -9,8 +9,8 @@ reported separately, because it has no baseline.
 from statistics import median
 from typing import Any
 
-from scripts.benchmarks.host import Host, sandbox, wait_until
-from scripts.benchmarks.network_paths import BareLinks, Sample, answers, measure, servers
+from scripts.benchmarks.tools.host import Host, sandbox, wait_until
+from scripts.benchmarks.tools.network_paths import BareLinks, Sample, answers, measure, servers
 
 IMAGE = "demo/sleep:1"
 NETWORK, ENCRYPTED = "bench", "bench-encrypted"

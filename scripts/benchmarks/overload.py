@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tests.cpu_quota import cpu_quota
+from tests.damage.cpu_quota import cpu_quota
 from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.git_app import GitApp, new_cluster, project
 from tests.polling import eventually

@@ -26,13 +26,13 @@ from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks.floating_ip import FloatingSite
-from scripts.benchmarks.host import ROOT, Host, wait_until
-from scripts.benchmarks.visitor import Visitor
+from scripts.benchmarks.load.visitor import Visitor
+from scripts.benchmarks.tools.host import ROOT, Host, wait_until
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.clock import SystemClock
 from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
-from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster, build_images, container_of
+from tests.e2e.images import debian_image
 from tests.faults.volume_ledger import Ledger, missing_commits
 from tests.faults.volume_trial import WRITER, create_database
 from tests.polling import eventually

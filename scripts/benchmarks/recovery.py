@@ -17,9 +17,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, BinaryIO, NamedTuple
 
-from scripts.benchmarks.host import MEGABYTE, peak_megabytes
+from scripts.benchmarks.tools.host import MEGABYTE, peak_megabytes
 from tests.e2e.backup_client import PASSPHRASE
-from tests.e2e.database_images import MARIADB, POSTGRES
+from tests.e2e.images.database_images import MARIADB, POSTGRES
 from tests.e2e.ssh_hosts import SUDO
 from tests.e2e.total_loss import APPS, NEW_HOSTS, PASSWORDS, PLACE, Lost, Site, total_loss
 from tests.polling import eventually

@@ -11,8 +11,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from scripts.benchmarks.host import TIMEOUT, Host, sandbox
-from scripts.benchmarks.ingress_load import Load, ask
+from scripts.benchmarks.load.ingress_load import Load, ask
+from scripts.benchmarks.tools.host import TIMEOUT, Host, sandbox
 from shoal.common.outbound.http_client import public_tls_context
 
 _RATE = 20

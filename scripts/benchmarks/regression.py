@@ -16,7 +16,10 @@ from statistics import median
 from typing import Any
 
 from scripts.benchmarks.api import write_round
-from scripts.benchmarks.comparison import (
+from scripts.benchmarks.idle import idle_rates
+from scripts.benchmarks.services import remove_service
+from scripts.benchmarks.start import start_round
+from scripts.benchmarks.tools.comparison import (
     SHOAL,
     Figures,
     Others,
@@ -25,10 +28,7 @@ from scripts.benchmarks.comparison import (
     medians,
     ratios,
 )
-from scripts.benchmarks.host import Host
-from scripts.benchmarks.idle import idle_rates
-from scripts.benchmarks.services import remove_service
-from scripts.benchmarks.start import start_round
+from scripts.benchmarks.tools.host import Host
 from shoal.common.host.oci_runtimes import RUNC
 from tests.upgrade.versions import RELEASES
 

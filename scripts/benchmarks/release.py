@@ -24,8 +24,8 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import TIMEOUT, Host, sandbox
 from scripts.benchmarks.release_site import Site, Visitor
+from scripts.benchmarks.tools.host import TIMEOUT, Host, sandbox
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
 

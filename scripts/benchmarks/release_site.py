@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 
 from manager.store import etcd, keys, kv
-from scripts.benchmarks.host import TIMEOUT, Host
+from scripts.benchmarks.tools.host import TIMEOUT, Host
 from shoal.common.outbound.http_client import failure_reason
 
 _SERVER = Path(__file__).with_name("release_server.py")

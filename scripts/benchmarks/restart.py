@@ -22,10 +22,10 @@ from tempfile import TemporaryDirectory
 from typing import Any
 from unittest.mock import patch
 
-from scripts.benchmarks.visitor import Visitor, visiting
+from scripts.benchmarks.load.visitor import Visitor, visiting
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from shoal.common.clock import SystemClock
-from tests.cpu_quota import cpu_quota, write_limited_program
+from tests.damage.cpu_quota import cpu_quota, write_limited_program
 from tests.e2e.cluster import ROOT, Cluster, build_images
 from tests.polling import eventually
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from scripts.benchmarks.bare_runc import bare_run, copy_root
-from scripts.benchmarks.host import ROOT, Host, one_host
-from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import oci_configuration
+from scripts.benchmarks.tools.bare_runc import bare_run, copy_root
+from scripts.benchmarks.tools.host import ROOT, Host, one_host
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 
 def run(rounds: int) -> dict[str, Any]:

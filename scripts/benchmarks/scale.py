@@ -17,10 +17,10 @@ from typing import Any
 import msgspec
 
 from scripts.benchmarks.failover import leader_name, node_events
-from scripts.benchmarks.host import ROOT, Host, sandbox
+from scripts.benchmarks.load.simulated_agents import SUBNET, Counts
 from scripts.benchmarks.memory import resident_mb
-from scripts.benchmarks.processor_time import processor_seconds
-from scripts.benchmarks.simulated_agents import SUBNET, Counts
+from scripts.benchmarks.tools.host import ROOT, Host, sandbox
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 STEPS = (
     *("join", "connect", "start_tasks", "idle", "memory_mb"),
@@ -232,7 +232,7 @@ class _Cluster:
 
     def _start_process(self, count: int) -> subprocess.Popen[str]:
         token = self._at.ask("GET", "/swarm")["JoinTokens"]["Worker"]
-        program = [sys.executable, "-m", "scripts.benchmarks.simulated_agents"]
+        program = [sys.executable, "-m", "scripts.benchmarks.load.simulated_agents"]
         arguments = [self._at.address, token, str(self._nodes), str(count)]
         command = ["ip", "netns", "exec", self._worker.netns, *program, *arguments]
         process = self._stack.enter_context(

@@ -7,10 +7,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.comparison import Figures, Others, by_runtime, compared_hosts, summary
-from scripts.benchmarks.docker_engine import SwarmHost
-from scripts.benchmarks.host import Host, one_host, wait_until
-from scripts.benchmarks.processor_time import machine_seconds, processor_seconds
+from scripts.benchmarks.tools.comparison import (
+    Figures,
+    Others,
+    by_runtime,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.tools.docker_engine import SwarmHost
+from scripts.benchmarks.tools.host import Host, one_host, wait_until
+from scripts.benchmarks.tools.processor_time import machine_seconds, processor_seconds
 
 IMAGE = "demo/sleep:1"
 ORDERS = ("stop-first", "start-first")

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote
 
-from scripts.benchmarks.host import ROOT
-from scripts.benchmarks.stall_client import V1, Client
+from scripts.benchmarks.load.stall_client import V1, Client
+from scripts.benchmarks.tools.host import ROOT
 
 _NAME = "a" * 60
 _SLOW = "(a+)+b$"

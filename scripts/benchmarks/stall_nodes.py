@@ -12,9 +12,9 @@ from contextlib import closing
 
 from agent.cluster.session.manager_session import Description, Session
 from agent.cluster.session.stream import connect_to_manager
-from scripts.benchmarks.host import ROOT, wait_until
-from scripts.benchmarks.simulated_agents import SimulatedWorker
-from scripts.benchmarks.stall_client import V1, Client, variables_of
+from scripts.benchmarks.load.simulated_agents import SimulatedWorker
+from scripts.benchmarks.load.stall_client import V1, Client, variables_of
+from scripts.benchmarks.tools.host import ROOT, wait_until
 from shoal.common.cluster.join_client import Joined, JoiningHost, join
 from shoal.common.pki.certificates import new_key_pem
 from shoal.common.pki.identity import Identity

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks import stall_inputs, stall_nodes
-from scripts.benchmarks.host import ROOT, one_host, wait_until
-from scripts.benchmarks.stall_client import PASSWORD, V1, Client, variables_of
+from scripts.benchmarks.load.stall_client import PASSWORD, V1, Client, variables_of
+from scripts.benchmarks.tools.host import ROOT, one_host, wait_until
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from shoal.common.clock import SystemClock
 from shoal.common.linux.process_memory import STARTUP_SECONDS
@@ -241,7 +241,9 @@ def stalls(parts: Sequence[str]) -> dict[str, Any]:
     steps = []
     with tempfile.TemporaryDirectory() as directory:
         notes, launcher = Path(directory, "stalls"), Path(directory, "launcher")
-        probe = shlex.join([sys.executable, "-m", "scripts.benchmarks.stall_probe", str(notes)])
+        probe = shlex.join(
+            [sys.executable, "-m", "scripts.benchmarks.tools.stall_probe", str(notes)]
+        )
         launcher.write_text(
             f'#!/bin/sh\nPYTHONPATH={shlex.quote(str(ROOT))} exec {probe} "$@"\n'
         )

@@ -15,19 +15,6 @@ from typing import Any
 from urllib.parse import quote
 
 from agent.runtime.oci import cgroups
-from scripts.benchmarks.bare_runc import bare_start, copy_root
-from scripts.benchmarks.comparison import (
-    SHOAL,
-    Figures,
-    Others,
-    Rounds,
-    by_runtime,
-    compared_hosts,
-    summary,
-)
-from scripts.benchmarks.docker_engine import SwarmHost
-from scripts.benchmarks.host import Host, wait_until
-from scripts.benchmarks.processor_time import machine_seconds
 from scripts.benchmarks.services import (
     IMAGE,
     SETTLE_SECONDS,
@@ -36,6 +23,19 @@ from scripts.benchmarks.services import (
     remove_service,
     runtime_label,
 )
+from scripts.benchmarks.tools.bare_runc import bare_start, copy_root
+from scripts.benchmarks.tools.comparison import (
+    SHOAL,
+    Figures,
+    Others,
+    Rounds,
+    by_runtime,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.tools.docker_engine import SwarmHost
+from scripts.benchmarks.tools.host import Host, wait_until
+from scripts.benchmarks.tools.processor_time import machine_seconds
 from shoal.common.clock import SystemClock
 
 

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host
+from scripts.benchmarks.tools.host import Host, one_host
 
 SIZE = 500_000
 SETTLE = 180.0

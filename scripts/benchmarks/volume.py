@@ -26,14 +26,14 @@ from pathlib import Path
 from typing import Any
 
 from agent.replication.qemu.daemons import Role
-from scripts.benchmarks import volume_client
 from scripts.benchmarks.failover import summary
-from scripts.benchmarks.host import wait_until
+from scripts.benchmarks.load import volume_client
+from scripts.benchmarks.tools.host import wait_until
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from shoal.model.shoal_labels import COPIES
-from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster, container_of
+from tests.e2e.images import debian_image
 from tests.volume_watchdog import watchdog
 
 _KINDS = "plain", "replicated"  # each is an app

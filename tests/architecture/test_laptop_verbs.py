@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from tests import as_on_macos
+from tests.systems import as_on_macos
 
 
 def test_commands_import_on_macos() -> None:

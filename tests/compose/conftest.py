@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from scripts.benchmarks.docker_engine import docker_version
+from scripts.benchmarks.tools.docker_engine import docker_version
 from tests.compose.engines import Engine, compose_engine, shoal_engine
 from tests.compose.images import import_images, write_root
 from tests.compose.project import Project

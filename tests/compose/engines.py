@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.benchmarks.docker_engine import UNPACKED
+from scripts.benchmarks.tools.docker_engine import UNPACKED
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster

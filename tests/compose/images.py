@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.program_image import copy_program, import_directory
+from tests.e2e.images.program_image import copy_program, import_directory
 from tests.project_files import write_files
 
 _SERVE = ("ENV PATH=/bin:/usr/bin", 'CMD ["serve"]')

@@ -10,8 +10,8 @@ from typing import Any
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
-from tests.git_server import GitServer, git_server
 from tests.polling import eventually
+from tests.servers.git_server import GitServer, git_server
 from tests.tools import tool
 
 RUNNING = ("queued", "deploying")

@@ -16,7 +16,7 @@ from tests.agent_loops import LOOPS, NEED_A_PLUGIN
 from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.polling import eventually
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 from tests.volume_watchdog import watchdog
 

@@ -11,7 +11,7 @@ import pytest
 from shoal.model.apps.files.project_binds import MAX_KEPT_UNTRACKED_BYTES
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of
-from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 from tests.integration.s3_server import KEYS, s3_server
 from tests.polling import eventually
 from tests.tools import tool

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.http_receiver import HttpReceiver, http_receiver
 from tests.polling import eventually
+from tests.servers.http_receiver import HttpReceiver, http_receiver
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

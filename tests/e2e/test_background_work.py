@@ -20,7 +20,7 @@ from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, pid_of
 from tests.e2e.volume_jobs import Bench
 from tests.polling import eventually
-from tests.stallable_share import stallable_share
+from tests.servers.stallable_share import stallable_share
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 

@@ -10,8 +10,8 @@ import pytest
 
 from shoal.model.ingress.delivery import HEALTH_PATH
 from tests.e2e.cluster import ROOT, Cluster
-from tests.haproxy import FORGED, haproxy
 from tests.polling import eventually
+from tests.servers.haproxy import FORGED, haproxy
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]

@@ -15,9 +15,9 @@ import pytest
 from manager.ca.authority import IngressAuthority
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_key_pem
-from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import ROOT, Cluster
 from tests.polling import eventually
+from tests.servers.acme_server import ORDERS, Pebble
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]

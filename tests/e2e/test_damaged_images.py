@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
+from tests.damage.file_damage import zeroed
 from tests.e2e.test_shared_images import await_logs
-from tests.file_damage import zeroed
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

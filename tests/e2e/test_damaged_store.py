@@ -16,7 +16,7 @@ from manager.store.kv import DeleteRange
 from manager.store.raft_log import SNAPSHOT_ENTRIES
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.store_health import COPIES_DIFFER
-from tests import store_damage
+from tests.damage import store_damage
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.test_lost_hosts import running
 from tests.e2e.test_restore import is_stored

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.database_images import import_postgres
+from tests.e2e.images.database_images import import_postgres
 from tests.e2e.small_disk import small_disk
 from tests.e2e.upgraded_database import HOME, UPGRADE, Shop
 

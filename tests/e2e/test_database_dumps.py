@@ -7,8 +7,8 @@ import pytest
 
 from shoal.model.errors import ClusterError
 from shoal.model.volumes.snapshot_content import DumpFormat
-from tests.e2e import database_images as images
 from tests.e2e.cluster import Cluster
+from tests.e2e.images import database_images as images
 from tests.e2e.volume_jobs import HOST, Bench
 from tests.polling import eventually
 

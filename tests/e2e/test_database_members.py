@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 
-from tests.e2e import database_engines as engines
-from tests.e2e import database_images as images
 from tests.e2e.cluster import ROOT
-from tests.e2e.database_engines import DatabaseApp
+from tests.e2e.images import database_engines as engines
+from tests.e2e.images import database_images as images
+from tests.e2e.images.database_engines import DatabaseApp
 from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually

@@ -4,7 +4,7 @@ import pytest
 
 from shoal.model.errors import ClusterError
 from shoal.model.volumes.snapshot_content import DumpFormat
-from tests.e2e import database_images as images
+from tests.e2e.images import database_images as images
 from tests.e2e.test_database_dumps import PGDATA, bench, shared_bench  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST, Bench
 

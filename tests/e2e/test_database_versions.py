@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import database_images as images
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import LOGIN, registry_on
+from tests.e2e.images import database_images as images
 from tests.e2e.test_risky_changes import APP, Shell
 from tests.polling import eventually
 from tests.volume_watchdog import watchdog

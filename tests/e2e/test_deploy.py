@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import as_on_macos
 from tests.e2e.cluster import ROOT, Cluster
 from tests.polling import eventually
+from tests.systems import as_on_macos
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -22,9 +22,9 @@ from shoal.model.git.reviews import review_app_name
 from tests.contract.programs.test_git import over_ssh
 from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.host_registry import registry_on
-from tests.git_server import git_server
 from tests.loopback import free_port
 from tests.polling import eventually
+from tests.servers.git_server import git_server
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.acme_server import Pebble
 from tests.e2e.cluster import ROOT, Cluster
-from tests.knot import ZONE, Knot
 from tests.polling import eventually
+from tests.servers.acme_server import Pebble
+from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]

@@ -7,7 +7,7 @@ import dnslib
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.program_image import copy_program, import_directory
+from tests.e2e.images.program_image import copy_program, import_directory
 from tests.integration.network.lab import inside
 from tests.polling import eventually
 from tests.project_files import write_files

@@ -19,11 +19,11 @@ import pytest
 from yarl import URL
 
 from shoal.common.outbound.http_client import public_tls_context
-from tests.acme_server import Pebble
 from tests.e2e.cluster import ROOT, Cluster
 from tests.integration.access.oidc_provider import oidc_provider
 from tests.polling import eventually, until
-from tests.tls_authority import TlsAuthority
+from tests.servers.acme_server import Pebble
+from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e import database_engines as engines
-from tests.e2e.database_engines import DatabaseApp
+from tests.e2e.images import database_engines as engines
+from tests.e2e.images.database_engines import DatabaseApp
 from tests.e2e.test_exact_copies import app, scheduled
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import database_engines as engines
-from tests.e2e import database_images as images
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
-from tests.e2e.database_engines import DatabaseApp
+from tests.e2e.images import database_engines as engines
+from tests.e2e.images import database_images as images
+from tests.e2e.images.database_engines import DatabaseApp
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually
 

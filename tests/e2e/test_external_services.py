@@ -10,10 +10,10 @@ from shoal.model.cluster_backups import Destination
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
-from tests.http_receiver import http_receiver
 from tests.integration.access.oidc_provider import oidc_provider
 from tests.integration.test_s3_storage import KEYS, bucket
-from tests.tls_authority import TlsAuthority
+from tests.servers.http_receiver import http_receiver
+from tests.servers.tls_authority import TlsAuthority
 
 __all__ = ["bucket"]
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
-from tests.e2e.database_images import POSTGRES_17, import_postgres
+from tests.e2e.images.database_images import POSTGRES_17, import_postgres
 from tests.polling import eventually
 from tests.project_files import write_files
 

@@ -6,8 +6,8 @@ import os
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.database_images import POSTGRES, import_postgres
 from tests.e2e.examples.example import MARKS, Example
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 
 pytestmark = [*MARKS, pytest.mark.release]
 TABLES = 10

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from scripts.benchmarks.visitor import any_certificate, visiting
+from scripts.benchmarks.load.visitor import any_certificate, visiting
 from tests.e2e.cluster import ROOT, Cluster
 from tests.polling import eventually
 from tests.tools import tool

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.load.visitor import visiting
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import DOMAIN, Lan, serving
 from tests.polling import eventually

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.load.visitor import visiting
 from tests.e2e.cluster import Cluster, pid_of
 from tests.e2e.mesh_network import ip
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan, serving

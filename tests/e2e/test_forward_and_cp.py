@@ -10,10 +10,10 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests import as_on_macos
 from tests.e2e.limited_user import User
 from tests.integration.client.ssh_server import ssh_server
 from tests.project_files import write_files
+from tests.systems import as_on_macos
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -13,10 +13,10 @@ from shoal.common.clock import SystemClock
 from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import CRASHING, GitApp, new_cluster, project
 from tests.e2e.host_registry import registry_on
-from tests.git_server import GitServer
-from tests.http_receiver import http_receiver
 from tests.polling import eventually
 from tests.project_files import write_files
+from tests.servers.git_server import GitServer
+from tests.servers.http_receiver import http_receiver
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -9,8 +9,8 @@ import pytest
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import DOCKERFILE, GitApp, new_cluster, project
-from tests.git_server import GitServer
 from tests.polling import eventually
+from tests.servers.git_server import GitServer
 
 pytestmark = [
     pytest.mark.release,

@@ -13,8 +13,8 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import GitApp, new_cluster
 from tests.e2e.host_registry import LOGIN, registry_on
-from tests.git_server import GitServer
 from tests.project_files import write_files
+from tests.servers.git_server import GitServer
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.database_images import import_postgres
+from tests.e2e.images.database_images import import_postgres
 from tests.e2e.upgraded_database import UPGRADE, Shop
 from tests.polling import eventually
 

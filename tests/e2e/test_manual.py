@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import ROOT, Cluster
-from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 from tests.e2e.manual.following import follow, run_hidden
 from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.pages import (
@@ -25,8 +25,8 @@ from tests.e2e.manual.pages import (
     read_steps,
 )
 from tests.e2e.manual.terminal import Terminal
-from tests.git_server import git_server
 from tests.polling import eventually
+from tests.servers.git_server import git_server
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -4,8 +4,8 @@ from shlex import quote
 
 import pytest
 
-from tests.e2e import database_engines as engines
-from tests.e2e import database_images as images
+from tests.e2e.images import database_engines as engines
+from tests.e2e.images import database_images as images
 from tests.e2e.test_exact_copies import app, check_copy_under_writes, scheduled  # noqa: F401
 from tests.e2e.test_mysql_series import FILL, ask, back_up, check_objects
 

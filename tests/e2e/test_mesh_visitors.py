@@ -17,10 +17,10 @@ import pytest
 
 from agent.network.container_namespace import open_namespace
 from shoal.common.linux.netns import in_namespace
-from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import container_of, pid_of
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.polling import eventually
+from tests.servers.acme_server import ORDERS, Pebble
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -6,9 +6,9 @@ from shlex import quote
 
 import pytest
 
-from tests.e2e import database_engines as engines
-from tests.e2e import database_images as images
-from tests.e2e.database_engines import DatabaseApp, Engine
+from tests.e2e.images import database_engines as engines
+from tests.e2e.images import database_images as images
+from tests.e2e.images.database_engines import DatabaseApp, Engine
 from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.polling import eventually
 

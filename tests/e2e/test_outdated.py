@@ -8,8 +8,8 @@ import pytest
 from tests.e2e.host_registry import LOGIN, registry_on
 from tests.e2e.limited_user import User
 from tests.e2e.published_apps import REGISTRY, published_apps
-from tests.http_receiver import http_receiver
 from tests.polling import eventually
+from tests.servers.http_receiver import http_receiver
 
 pytestmark = [
     pytest.mark.root,

@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from tests.e2e import postgres_variants as variants
-from tests.e2e.database_engines import POSTGRES, DatabaseApp, Engine
+from tests.e2e.images import postgres_variants as variants
+from tests.e2e.images.database_engines import POSTGRES, DatabaseApp, Engine
 from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually

@@ -17,7 +17,7 @@ from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.readme import COMPOSE_FILE, SERVER_COMMANDS
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.ssh_hosts import Laptop, needs_ssh_hosts, ssh_hosts
-from tests.packages import checkout_files
+from tests.systems.packages import checkout_files
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.release, pytest.mark.timeout(1200)]

@@ -18,7 +18,7 @@ import pytest
 
 from shoal.common.outbound.http_client import public_tls_context
 from tests.e2e.cluster import Cluster
-from tests.e2e.debian_image import import_debian_image
+from tests.e2e.images.debian_image import import_debian_image
 from tests.polling import eventually
 from tests.tools import tool
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import database_images as images
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of
+from tests.e2e.images import database_images as images
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

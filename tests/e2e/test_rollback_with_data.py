@@ -11,8 +11,8 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of
-from tests.e2e.database_images import POSTGRES, import_postgres
 from tests.e2e.host_registry import registry_on
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 from tests.e2e.test_deploy import Folder
 from tests.polling import eventually
 

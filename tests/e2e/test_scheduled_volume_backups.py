@@ -11,7 +11,7 @@ import pytest
 
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.cluster import Cluster, container_of
-from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.e2e.images.database_images import POSTGRES, import_postgres
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

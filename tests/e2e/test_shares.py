@@ -12,8 +12,8 @@ import pytest
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
-from tests.fuse import rclone_mount
 from tests.polling import eventually
+from tests.servers.fuse import rclone_mount
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
 

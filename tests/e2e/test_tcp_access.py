@@ -12,7 +12,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from tests.e2e.cluster import Cluster
 from tests.loopback import free_port
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

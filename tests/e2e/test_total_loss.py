@@ -8,8 +8,8 @@ import pytest
 from tests.e2e.listings import read_listings
 from tests.e2e.ssh_hosts import needs_ssh_hosts
 from tests.e2e.total_loss import APPS, NEW_HOSTS, OLD_HOSTS, PLACE, Site, total_loss
-from tests.git_server import git_server
 from tests.project_files import write_files
+from tests.servers.git_server import git_server
 
 pytestmark = [pytest.mark.root, pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(2700)]
 

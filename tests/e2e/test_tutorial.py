@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.acme_server import Pebble
-from tests.e2e.database_images import import_postgres
+from tests.e2e.images.database_images import import_postgres
 from tests.e2e.manual.following import follow
 from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.pages import TUTORIAL
 from tests.e2e.manual.terminal import LaptopTerminal
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
-from tests.http_receiver import http_receiver
 from tests.integration.s3_server import KEYS, s3_server
+from tests.servers.acme_server import Pebble
+from tests.servers.http_receiver import http_receiver
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(1200)]

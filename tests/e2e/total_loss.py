@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from tests.e2e.backup_client import PASSPHRASE
-from tests.e2e.database_images import MARIADB, POSTGRES, import_mariadb, import_postgres
+from tests.e2e.images.database_images import MARIADB, POSTGRES, import_mariadb, import_postgres
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.ssh_hosts import Laptop, ssh_hosts
 from tests.integration.s3_server import KEYS, s3_server

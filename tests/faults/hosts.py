@@ -21,9 +21,9 @@ from shoal.common.clock import SystemClock
 from tests.e2e.cluster import ROOT, build_images
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.faults.instrumented_host import CLOCK_OFFSET
-from tests.http_receiver import HttpReceiver, http_receiver
 from tests.polling import eventually
-from tests.stallable_share import StallableShare, stallable_share
+from tests.servers.http_receiver import HttpReceiver, http_receiver
+from tests.servers.stallable_share import StallableShare, stallable_share
 from tests.upgrade.versions import FIRST, Version, earlier
 
 MANAGERS = ("m1", "m2", "m3")

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests import store_damage
-from tests.cpu_quota import cpu_quota
+from tests.damage import store_damage
+from tests.damage.cpu_quota import cpu_quota
+from tests.damage.file_damage import DAMAGES
 from tests.e2e.damaged_files.kinds import Outcome, files_in, kind_of
 from tests.faults.hosts import MANAGERS, Hosts
 from tests.faults.releases import SHOP
 from tests.faults.round import Round
 from tests.faults.symptoms import LASTING_SECONDS, reported_by
-from tests.file_damage import DAMAGES
 from tests.polling import eventually
 
 _STARVED_SHARE = 0.01

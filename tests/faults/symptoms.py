@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from tests.faults.hosts import Hosts
-from tests.http_receiver import HttpReceiver
 from tests.polling import eventually
+from tests.servers.http_receiver import HttpReceiver
 
 LASTING_SECONDS = 60
 _ALERT_SECONDS = 30

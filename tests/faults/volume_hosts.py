@@ -19,7 +19,7 @@ from shoal.common.linux import libc
 from shoal.common.linux.loop_devices import device_of
 from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e.cluster import ROOT
-from tests.e2e.debian_image import import_debian_image
+from tests.e2e.images.debian_image import import_debian_image
 from tests.faults.hosts import MANAGERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET
 from tests.polling import eventually

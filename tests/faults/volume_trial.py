@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from shoal.model.api.routes.shoal_routes import REPLICATED_VOLUME_LIST
-from tests.e2e import debian_image
 from tests.e2e.cluster import Cluster
+from tests.e2e.images import debian_image
 from tests.faults.hosts import MANAGERS
 from tests.faults.volume_faults import VOLUME_FAULTS, Target
 from tests.faults.volume_hosts import VolumeHosts

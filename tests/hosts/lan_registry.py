@@ -11,7 +11,7 @@ from threading import Thread
 from aiohttp import web
 
 from tests.integration.images.small_registry import KIND, Registry
-from tests.scratch_system import ScratchSystem
+from tests.systems.scratch_system import ScratchSystem
 from tests.unit.agent.images.crafting import entry, oci_image, tar
 
 

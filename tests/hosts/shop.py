@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests import host_versions
-from tests.laptop import Laptop
 from tests.machine.emulated import Machine
-from tests.scratch_system import Shell
+from tests.systems import host_versions
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import Shell
 
 EMULATED_HOST = [
     pytest.mark.root,

@@ -16,14 +16,14 @@ from shoal.cli.install.packages import HOST_PACKAGES
 from tests.hosts.lan_registry import add_busyboxes, serving
 from tests.hosts.shop import EMULATED_HOST, PAGE, doctor_complaints, print_versions
 from tests.integration.images.small_registry import Registry
-from tests.laptop import Laptop
 from tests.machine.cross import NATIVE_PYTHON
 from tests.machine.emulated import Machine, running
 from tests.machine.image import SHORT_BOOT, TEST_PACKAGES, extended_root, image_of, release_root
 from tests.machine.preparation import UNPACK_PACKAGE
 from tests.machine.test_cluster_commands import WITHOUT_CRUN
-from tests.packages import package_for
-from tests.scratch_system import ScratchSystem, connect, scratch_system, tap_on_link
+from tests.systems.laptop import Laptop
+from tests.systems.packages import package_for
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system, tap_on_link
 
 pytestmark = EMULATED_HOST
 

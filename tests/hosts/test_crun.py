@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.fresh_debian import DEBIAN_13, fresh_debian
+from tests.systems.fresh_debian import DEBIAN_13, fresh_debian
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3 * 3600)]
 

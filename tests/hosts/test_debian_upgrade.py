@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.debian_root import ROOT
 from tests.hosts.shop import DOMAIN, PAGE, Shop, doctor_complaints, print_versions
-from tests.laptop import Laptop
 from tests.machine.image import release_root
 from tests.machine.test_cluster_commands import WITHOUT_CRUN
-from tests.scratch_system import connect, scratch_system
+from tests.systems.debian_root import ROOT
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import connect, scratch_system
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(1800)]

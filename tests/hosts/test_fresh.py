@@ -3,8 +3,8 @@
 import pytest
 
 from tests.e2e.manual.readme import MACHINE_COMMANDS
-from tests.fresh_debian import DEBIAN_12, DEBIAN_13, fresh_debian
 from tests.runner.results import REPORTS
+from tests.systems.fresh_debian import DEBIAN_12, DEBIAN_13, fresh_debian
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3 * 3600)]
 

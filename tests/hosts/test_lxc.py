@@ -12,11 +12,11 @@ import pytest
 from typing_extensions import override
 
 from tests.hosts.shop import EMULATED_HOST, PAGE, print_versions
-from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import SHORT_BOOT, extended_root, image_of
 from tests.machine.preparation import UNPACK_PACKAGE
-from tests.scratch_system import Shell
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import Shell
 
 pytestmark = EMULATED_HOST
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.fresh_debian import DEBIAN_12, DEBIAN_13, DEBIAN_TESTING, fresh_debian
 from tests.runner.results import REPORTS
+from tests.systems.fresh_debian import DEBIAN_12, DEBIAN_13, DEBIAN_TESTING, fresh_debian
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3600)]
 

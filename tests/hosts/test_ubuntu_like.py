@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.shop import DOMAIN, EMULATED_HOST, PAGE, doctor_complaints, print_versions
-from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TESTING, extended_root, image_of
 from tests.machine.preparation import UNPACK_PACKAGE
+from tests.systems.laptop import Laptop
 from tests.tools import tool
 
 pytestmark = EMULATED_HOST

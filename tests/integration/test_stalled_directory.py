@@ -16,7 +16,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition
 from tests.polling import until
-from tests.stallable_share import StallableShare, stallable_share
+from tests.servers.stallable_share import StallableShare, stallable_share
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(120)]
 

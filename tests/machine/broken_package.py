@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from tests.machine.test_package_upgrade import NEXT
-from tests.packages import as_version
+from tests.systems.packages import as_version
 
 _CHECK = """
 

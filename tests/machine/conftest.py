@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.cluster import build_images
 from tests.machine.image import RELEASES
-from tests.packages import native_package
+from tests.systems.packages import native_package
 
 
 @pytest.fixture(scope="session")

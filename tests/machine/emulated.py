@@ -11,12 +11,12 @@ from pathlib import Path
 
 from typing_extensions import override
 
-from tests.debian_root import ENDS_WITH_CALLER
-from tests.laptop import SSH_OPTIONS, Laptop
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, READY, Image
 from tests.polling import eventually
-from tests.scratch_system import Shell
+from tests.systems.debian_root import ENDS_WITH_CALLER
+from tests.systems.laptop import SSH_OPTIONS, Laptop
+from tests.systems.scratch_system import Shell
 
 _MEMORY_MB = 2048
 _BOOT_ID = "cat /proc/sys/kernel/random/boot_id"

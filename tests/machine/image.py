@@ -15,10 +15,10 @@ from pathlib import Path
 from msgspec import Struct
 
 from shoal.cli.install.packages import HOST_PACKAGES
-from tests.debian_root import bootstrap, run_logged
 from tests.file_locks import building
 from tests.machine import cross
-from tests.packages import GIT, NATIVE, checkout_files
+from tests.systems.debian_root import bootstrap, run_logged
+from tests.systems.packages import GIT, NATIVE, checkout_files
 from tests.upgrade.versions import FIRST
 
 ROOT = Path(__file__).parents[2]

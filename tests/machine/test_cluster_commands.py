@@ -13,11 +13,11 @@ import pytest
 
 from shoal import __version__
 from shoal.common.host.own_files import PACKAGE_CACHE
-from tests.laptop import Laptop
 from tests.machine.image import ROOT, release_root
 from tests.machine.test_package_upgrade import LIVES, NEXT, RUNNING, TOO_FAR, downtime
-from tests.packages import as_version
-from tests.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.packages import as_version
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 

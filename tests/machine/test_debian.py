@@ -14,12 +14,12 @@ import pytest
 
 from agent.self_test import steps
 from shoal import __version__
-from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES, image
 from tests.machine.preparation import UNPACK_PACKAGE
-from tests.packages import deletion_command
 from tests.system_calls import system_call_program
+from tests.systems.laptop import Laptop
+from tests.systems.packages import deletion_command
 
 pytestmark = [
     pytest.mark.root,

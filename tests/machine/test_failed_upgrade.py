@@ -10,13 +10,13 @@ import pytest
 
 from shoal import __version__
 from shoal.common.host.own_files import PACKAGE_CACHE
-from tests.laptop import Laptop
 from tests.machine.broken_package import BUILDS, CONSISTENT, broken_package
 from tests.machine.image import ROOT, release_root
 from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.machine.test_package_upgrade import LIVES, NEXT, RUNNING, install
 from tests.machine.test_released_packages import released_package
-from tests.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 from tests.upgrade.versions import FOURTH, THIRD
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]

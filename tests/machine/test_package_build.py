@@ -15,9 +15,9 @@ from shoal.cli.cluster.installation.remote_apt import RemoteApt
 from shoal.cli.cluster.progress import open_progress
 from shoal.common.host.own_files import PACKAGE_CACHE
 from shoal.model.api.packages import package_name
-from tests.laptop import Laptop
 from tests.machine.image import release_root
-from tests.scratch_system import scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import scratch_system
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 

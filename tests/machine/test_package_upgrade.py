@@ -14,10 +14,10 @@ import pytest
 
 from shoal import __version__
 from shoal.model.releases import series
-from tests.laptop import Laptop
 from tests.machine.image import CHECKOUT, ROOT, first_version_root
-from tests.packages import as_version
-from tests.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.packages import as_version
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 

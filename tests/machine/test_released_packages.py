@@ -8,12 +8,12 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from shoal import __version__
-from tests.laptop import Laptop
 from tests.machine.image import ROOT, release_root
 from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.machine.test_package_upgrade import LIVES, RUNNING, install
-from tests.packages import build_native
-from tests.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.packages import build_native
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 from tests.upgrade.versions import FIFTH, FOURTH, SECOND, THIRD, unpack
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]

@@ -11,10 +11,10 @@ from typing import Any
 from manager.ca.authority import IngressAuthority
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_key_pem
-from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import Cluster
-from tests.http_receiver import HttpReceiver, http_receiver
 from tests.polling import eventually
+from tests.servers.acme_server import ORDERS, Pebble
+from tests.servers.http_receiver import HttpReceiver, http_receiver
 from tests.tools import tool
 from tests.upgrade.inventory import Inventory
 from tests.upgrade.user import User

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.database_images import import_postgres
+from tests.e2e.images.database_images import import_postgres
 from tests.e2e.test_data_upgrade import WRITE, WRITES
 from tests.e2e.upgraded_database import UPGRADE, Shop
 from tests.polling import eventually

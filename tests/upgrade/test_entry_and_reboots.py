@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from manager.orchestration.scheduler.rebalance import STABLE_FOR
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.load.visitor import visiting
 from shoal.cli.client.saved_clusters import (
     SavedCluster,
     SavedClusters,
@@ -25,10 +25,10 @@ from shoal.cli.client.saved_clusters import (
 )
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import SERVICE, Lan
-from tests.git_server import git_server
-from tests.knot import ZONE, Knot
 from tests.polling import eventually
 from tests.project_files import write_files
+from tests.servers.git_server import git_server
+from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.versions import TODAY, Version

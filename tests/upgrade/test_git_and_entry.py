@@ -12,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.load.visitor import visiting
 from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import CRASHING, GitApp, project
 from tests.e2e.test_floating_ip import Lan
-from tests.git_server import GitServer, git_server
-from tests.knot import ZONE, Knot
 from tests.polling import eventually
 from tests.project_files import write_files
+from tests.servers.git_server import GitServer, git_server
+from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 from tests.upgrade.connections import repeating
 from tests.upgrade.difference import lost

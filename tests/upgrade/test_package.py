@@ -16,8 +16,8 @@ from shoal.cli.cluster.installation.package_files import read_package
 from shoal.common.host.own_files import pack_wheel, source_digest
 from shoal.model.api.dns import Provider
 from tests.e2e.cluster import ROOT, build_images
-from tests.packages import deletion_command, native_package
-from tests.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.packages import deletion_command, native_package
+from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [
     pytest.mark.release,

@@ -9,8 +9,8 @@ import pytest
 from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, PROXY_SERVICE
 from tests.e2e.cluster import ROOT, container_of
 from tests.e2e.host_registry import registry_on
+from tests.e2e.images.program_image import libraries_of
 from tests.e2e.load import Load
-from tests.e2e.program_image import libraries_of
 from tests.e2e.test_ingress import Site
 from tests.polling import eventually
 from tests.tools import tool

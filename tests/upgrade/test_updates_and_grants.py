@@ -19,8 +19,8 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import GitApp, project
 from tests.e2e.host_registry import registry_on
 from tests.e2e.test_image_updates import Wiki
-from tests.git_server import git_server
 from tests.polling import eventually
+from tests.servers.git_server import git_server
 from tests.tools import tool
 from tests.upgrade.difference import lost
 from tests.upgrade.release_sandbox import release_sandbox

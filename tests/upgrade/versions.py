@@ -18,7 +18,7 @@ import pytest
 from shoal import __version__
 from tests.e2e.cluster import ROOT
 from tests.file_locks import building
-from tests.packages import GIT
+from tests.systems.packages import GIT
 from tests.tools import tool
 
 FIRST = "5faa628"

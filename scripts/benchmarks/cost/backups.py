@@ -24,9 +24,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.comparison import SHOAL, Figures, Others, compared_hosts, summary
-from scripts.benchmarks.host import MEGABYTE, Host, wait_until
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.comparison import SHOAL, Figures, Others, compared_hosts, summary
+from scripts.benchmarks.tools.host import MEGABYTE, Host, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from shoal.common.clock import SystemClock
 from shoal.model.shoal_labels import RESTORE_TEST
 

@@ -12,9 +12,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from scripts.benchmarks.comparison import Figures, Others, by_host, compared_hosts, summary
-from scripts.benchmarks.host import Host
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.load.visitor import visiting
+from scripts.benchmarks.tools.comparison import (
+    Figures,
+    Others,
+    by_host,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.tools.host import Host
 
 _RATES = (0, 1, 20)
 """Requests a second. The first is measured first, while the site has never had a visitor."""

@@ -20,13 +20,19 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from scripts.benchmarks.comparison import RUNTIMES, Figures, Others, compared_hosts, summary
-from scripts.benchmarks.docker_engine import SwarmHost
-from scripts.benchmarks.host import ROOT, Host, wait_until
+from scripts.benchmarks.load.visitor import visiting
 from scripts.benchmarks.memory import resident_mb
-from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.services import runtime_label
-from scripts.benchmarks.visitor import visiting
+from scripts.benchmarks.tools.comparison import (
+    RUNTIMES,
+    Figures,
+    Others,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.tools.docker_engine import SwarmHost
+from scripts.benchmarks.tools.host import ROOT, Host, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 _APPS = [f"app{number}" for number in range(20)]
 _REPLICATED = _APPS[:10]

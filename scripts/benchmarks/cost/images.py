@@ -21,7 +21,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from scripts.benchmarks.comparison import (
+from scripts.benchmarks.tools.comparison import (
     SWARM,
     Figures,
     Others,
@@ -30,8 +30,8 @@ from scripts.benchmarks.comparison import (
     summary,
     take_turns,
 )
-from scripts.benchmarks.host import MEGABYTE, ROOT, Host, wait_until
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.host import MEGABYTE, ROOT, Host, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 _FIRST, _LAST = 1_000_000, 8_500_000
 _BYTES = 8 * (_LAST - _FIRST)

@@ -23,10 +23,17 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Any, BinaryIO
 
-from scripts.benchmarks.comparison import SHOAL, SWARM, Others, by_host, compared_hosts, summary
-from scripts.benchmarks.docker_engine import SwarmHost
-from scripts.benchmarks.host import MEGABYTE, Host, wait_until
-from scripts.benchmarks.processor_time import processor_seconds
+from scripts.benchmarks.tools.comparison import (
+    SHOAL,
+    SWARM,
+    Others,
+    by_host,
+    compared_hosts,
+    summary,
+)
+from scripts.benchmarks.tools.docker_engine import SwarmHost
+from scripts.benchmarks.tools.host import MEGABYTE, Host, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from shoal.model.api.routes.shoal_routes import LOG_SEARCH
 
 IMAGE = "demo/sleep:1"

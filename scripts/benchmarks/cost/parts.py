@@ -7,8 +7,8 @@ Docker has no counterpart for ignore `--swarm`.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from scripts.benchmarks.comparison import Others
 from scripts.benchmarks.cost import backups, deploy, host, images, logs, probes, ssh
+from scripts.benchmarks.tools.comparison import Others
 
 PARTS: Mapping[str, Callable[[Others, int], dict[str, Any]]] = {
     "images": images.measure,

@@ -11,16 +11,16 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from scripts.benchmarks.comparison import (
+from scripts.benchmarks.services import runtime_label
+from scripts.benchmarks.tools.comparison import (
     RUNTIMES,
     Figures,
     Others,
     compared_hosts,
     summary,
 )
-from scripts.benchmarks.host import Host, conmon_pids, wait_until
-from scripts.benchmarks.processor_time import processor_seconds
-from scripts.benchmarks.services import runtime_label
+from scripts.benchmarks.tools.host import Host, conmon_pids, wait_until
+from scripts.benchmarks.tools.processor_time import processor_seconds
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.tools import tool
 

@@ -13,9 +13,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.comparison import SHOAL, Others, compile_checkout
-from scripts.benchmarks.host import sandbox
-from scripts.benchmarks.lockstep_relay import LockstepRelay, lockstep_relay
+from scripts.benchmarks.tools.comparison import SHOAL, Others, compile_checkout
+from scripts.benchmarks.tools.host import sandbox
+from scripts.benchmarks.tools.lockstep_relay import LockstepRelay, lockstep_relay
 from shoal.cli.sandbox.registry import Registry
 from tests.e2e.ssh_hosts import Laptop, ssh_hosts
 from tests.upgrade.versions import earlier

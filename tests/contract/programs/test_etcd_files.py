@@ -12,8 +12,8 @@ from manager.nodes.membership.integrity.data_files import find_damage
 from manager.nodes.membership.integrity.digests import current_revision, digest_at
 from manager.store.etcd import connect
 from manager.store.kv import DeleteRange, Put
-from tests import store_damage
 from tests.contract.conftest import ETCD_FLAGS, running_etcd
+from tests.damage import store_damage
 from tests.loopback import free_port
 
 pytestmark = pytest.mark.release

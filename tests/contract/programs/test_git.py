@@ -32,10 +32,10 @@ from shoal.model.git.jobs import (
     Remote,
     ScanHostKeys,
 )
-from tests.git_server import git_server
 from tests.integration.client.ssh_server import is_listening
 from tests.loopback import free_port
 from tests.polling import eventually
+from tests.servers.git_server import git_server
 
 pytestmark = pytest.mark.root
 

@@ -11,11 +11,11 @@ import pytest
 
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
+from tests.damage.file_damage import DAMAGES, RECORD_DAMAGES, put_back
 from tests.e2e.cluster import ROOT
 from tests.e2e.damaged_files.kinds import KINDS, Outcome, files_in, kind_of
 from tests.e2e.damaged_files.used_host import UsedHost
 from tests.e2e.mesh_cluster import running_mesh
-from tests.file_damage import DAMAGES, RECORD_DAMAGES, put_back
 from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 

@@ -16,11 +16,11 @@ from tests.e2e.diagnoses import in_network_of
 from tests.e2e.git_app import GitApp, project
 from tests.e2e.plugins.test_managed import directory as plugin_directory
 from tests.e2e.test_floating_ip import Lan
-from tests.fuse import rclone_mount
-from tests.git_server import git_server
-from tests.http_receiver import http_receiver
 from tests.polling import eventually
 from tests.project_files import write_files
+from tests.servers.fuse import rclone_mount
+from tests.servers.git_server import git_server
+from tests.servers.http_receiver import http_receiver
 from tests.tools import tool
 
 SLEEP = ("busybox", "sleep", "9999")

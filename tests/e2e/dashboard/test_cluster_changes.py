@@ -17,7 +17,7 @@ from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 from tests.loopback import free_port
 from tests.polling import eventually
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400), pytest.mark.release]

@@ -11,7 +11,7 @@ from playwright.sync_api import Locator, expect
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import DESKTOP, HOSTILE, PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.screen import Screen
-from tests.knot import ZONE, Knot
+from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

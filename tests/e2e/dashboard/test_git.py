@@ -10,8 +10,8 @@ from playwright.sync_api import Locator, expect
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import DESKTOP, HOSTILE, PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.git_app import CRASHING, DOCKERFILE, GitApp, new_cluster, project
-from tests.git_server import GitServer
 from tests.polling import eventually
+from tests.servers.git_server import GitServer
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -12,7 +12,7 @@ from tests.e2e.dashboard.browser import PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 from tests.integration.access.oidc_provider import oidc_provider
 from tests.polling import eventually
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root]
 

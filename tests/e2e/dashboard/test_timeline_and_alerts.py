@@ -10,8 +10,8 @@ from playwright.sync_api import expect
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
-from tests.http_receiver import http_receiver
 from tests.loopback import free_port
+from tests.servers.http_receiver import http_receiver
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -15,15 +15,15 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.acme_server import Pebble
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import DESKTOP, Dashboard, shoal, sign_in_link
-from tests.e2e.database_images import import_postgres
+from tests.e2e.images.database_images import import_postgres
 from tests.e2e.manual.images import load_small_images
 from tests.e2e.manual.pages import TUTORIAL
-from tests.http_receiver import http_receiver
 from tests.integration.s3_server import KEYS, s3_server
 from tests.polling import eventually
+from tests.servers.acme_server import Pebble
+from tests.servers.http_receiver import http_receiver
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

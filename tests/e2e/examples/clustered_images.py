@@ -3,9 +3,9 @@
 from functools import partial
 from pathlib import Path
 
-from tests.e2e.conda_image import conda_archive
-from tests.e2e.debian_image import debian_archive
 from tests.e2e.examples.official_image import PATH, OfficialImage
+from tests.e2e.images.conda_image import conda_archive
+from tests.e2e.images.debian_image import debian_archive
 
 ETCD = OfficialImage(
     name="quay.io/coreos/etcd:v3.4.23",

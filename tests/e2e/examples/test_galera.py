@@ -1,10 +1,10 @@
 """Galera heals a lost quorum by itself, but only if its members keep running."""
 
-from tests.e2e.database_images import import_galera
 from tests.e2e.diagnoses import await_problem
 from tests.e2e.examples.clustered import ClusteredScenario
 from tests.e2e.examples.clustered_images import CLIENTS
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
+from tests.e2e.images.database_images import import_galera
 from tests.polling import eventually
 
 pytestmark = MARKS

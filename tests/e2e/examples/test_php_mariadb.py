@@ -4,12 +4,12 @@ import re
 from functools import partial
 from pathlib import Path
 
-from tests.e2e.database_images import import_mariadb
-from tests.e2e.debian_image import debian_archive
 from tests.e2e.examples.clients import http
 from tests.e2e.examples.example import MARKS, example_on_sandbox
 from tests.e2e.examples.official_image import OfficialImage
 from tests.e2e.examples.scenario import Scenario
+from tests.e2e.images.database_images import import_mariadb
+from tests.e2e.images.debian_image import debian_archive
 
 pytestmark = MARKS
 

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from tests.e2e.debian_image import debian_archive
 from tests.e2e.examples.clients import http
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
 from tests.e2e.examples.official_image import OfficialImage
 from tests.e2e.examples.scenario import Scenario
+from tests.e2e.images.debian_image import debian_archive
 from tests.polling import eventually
 
 pytestmark = MARKS

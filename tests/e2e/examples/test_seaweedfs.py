@@ -4,11 +4,11 @@ import re
 from functools import partial
 from pathlib import Path
 
-from tests.e2e.conda_image import conda_archive
 from tests.e2e.examples.clients import http
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
 from tests.e2e.examples.official_image import PATH, OfficialImage
 from tests.e2e.examples.scenario import Scenario
+from tests.e2e.images.conda_image import conda_archive
 from tests.polling import eventually
 
 pytestmark = MARKS

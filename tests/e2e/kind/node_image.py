@@ -20,10 +20,10 @@ import pytest
 from scripts.pinning import environments
 from scripts.pinning.programs import download
 from shoal.common.host.programs.debian_archive import mirror_url, unpack_packages
-from tests.debian_root import run_logged
 from tests.e2e.cluster import ROOT
-from tests.e2e.debian_image import debian_archive
+from tests.e2e.images.debian_image import debian_archive
 from tests.project_files import write_files
+from tests.systems.debian_root import run_logged
 from tests.tools import UNSUPPORTED
 
 ETCD_VERSION = "3.5.16"

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster
+from tests.e2e.images.program_image import copy_program, import_directory
 from tests.e2e.kind.client import CONTROL_PLANE, NODES, WORKER, Kind, kind_on
 from tests.e2e.kind.name_server import OUTSIDE_ADDRESS, OUTSIDE_NAME, name_server_on
-from tests.e2e.program_image import copy_program, import_directory
 from tests.polling import eventually
 from tests.project_files import write_files
 from tests.tools import tool

@@ -12,7 +12,7 @@ import pytest
 from manager.access.settings import fingerprint
 from tests.integration.access.port import PASSWORD, Port, SteppedClock
 from tests.polling import eventually
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 NODES = "GET /api/nodes"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import ROOT
-from tests.scratch_system import ScratchSystem, scratch_system
+from tests.systems.scratch_system import ScratchSystem, scratch_system
 
 pytestmark = [pytest.mark.root, pytest.mark.release]
 

@@ -32,9 +32,9 @@ from shoal.model.ids import NodeID
 from shoal.model.problems.alerts import AlertChannel, AlertSettings
 from shoal.model.spec.cluster import NAME_LABEL
 from tests.builders import START, make_cluster, make_node, tables
-from tests.http_receiver import http_receiver
 from tests.loopback import free_port
-from tests.tls_authority import TlsAuthority
+from tests.servers.http_receiver import http_receiver
+from tests.servers.tls_authority import TlsAuthority
 
 LINK = "https://ops.test/#/alerts?id=a1"
 PROBLEM = Problem(

@@ -4,7 +4,7 @@ import pytest
 
 from agent.build.builder.cache.mounts import CacheMounts
 from shoal.common.clock import SystemClock
-from tests.file_damage import ALL_DAMAGES
+from tests.damage.file_damage import ALL_DAMAGES
 from tests.integration.building.test_kept_contexts import Client, file, receive
 
 pytestmark = pytest.mark.root

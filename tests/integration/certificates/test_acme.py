@@ -41,9 +41,9 @@ from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.objects import TakenPort
 from shoal.model.states import NodeState
-from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.builders import make_node
 from tests.integration.certificates.leader import HTTP_PORT, Leader, resolving_to
+from tests.servers.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.unit.manager.api.manager_api import HOSTNAMES, WORKER, running_manager
 from tests.unit.manager.ingress.certificates.builders import ingress_on, routed
 

@@ -12,7 +12,7 @@ from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.client.endpoint import SshEndpoint, TlsEndpoint, find_endpoint
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.registry_auth import RegistryAuth
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from manager.ingress.service_probes import ProbeTarget, probe
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 LOOP = b"HTTP/1.1 301 Moved Permanently\r\nLocation: http://shoal-probe.a.test/x%20y\r\n"
 

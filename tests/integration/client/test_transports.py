@@ -30,7 +30,7 @@ from tests.integration.client.ssh_server import (
 )
 from tests.loopback import free_port
 from tests.polling import eventually
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 
 async def echo(call: Call) -> web.StreamResponse:

@@ -20,7 +20,7 @@ from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_app_rules import docker_update
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import with_canaries
-from tests.unit.manager.apps.test_canaries import held
+from tests.unit.manager.apps.rollout.test_canaries import held
 
 SHOP = """
 services:

@@ -36,7 +36,7 @@ from shoal.model.volumes.snapshot_content import SnapshotContent
 from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp
 from tests.simulation.app_model.connections import serving_agent
-from tests.unit.manager.apps.test_volume_removal import Nodes, volume
+from tests.unit.manager.apps.volumes.test_volume_removal import Nodes, volume
 from tests.unit.manager.automation.git.git_cluster import GitCluster, deployed, with_git
 
 TOKEN = replace(person("ci", "deployer", "shop"), via="")  # so it needs no stored account

@@ -51,7 +51,7 @@ from shoal.model.states import NodeState
 from shoal.model.volumes.locations import OutdatedCopy
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
 from tests.unit.manager.api.manager_api import WORKER
-from tests.unit.manager.apps.test_domains import change as add_domain
+from tests.unit.manager.apps.networks.test_domains import change as add_domain
 
 NAME, SHARED = review_app_name("shop", "pr-1"), review_scope("shop")
 URL = f"https://{NAME}.review.test"

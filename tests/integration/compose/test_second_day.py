@@ -20,8 +20,8 @@ from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import report_abilities
-from tests.unit.manager.apps.test_container_data import Nodes
 from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
+from tests.unit.manager.apps.volumes.test_container_data import Nodes
 from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
 
 

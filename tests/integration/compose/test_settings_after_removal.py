@@ -6,7 +6,7 @@ import pytest
 
 from shoal.model.errors import NotFound
 from tests.integration.compose.settings_app import with_app
-from tests.unit.manager.apps.test_volume_removal import Nodes, volume
+from tests.unit.manager.apps.volumes.test_volume_removal import Nodes, volume
 
 DB = """\
 services:

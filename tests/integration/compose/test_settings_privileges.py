@@ -13,7 +13,7 @@ from tests.integration.compose.test_stored_secrets import (
     PRIVILEGED,
     with_networks,
 )
-from tests.unit.manager.apps.test_domains import change as add_domain
+from tests.unit.manager.apps.networks.test_domains import change as add_domain
 
 UNPRIVILEGED = PRIVILEGED.replace("cap_add: [NET_ADMIN], ", "")
 

@@ -34,7 +34,7 @@ from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_stored_secrets import DEPLOYER
 from tests.integration.compose.test_variable_uses import UNLIMITED
 from tests.unit.manager.apps.app_cluster import APP
-from tests.unit.manager.apps.test_volume_removal import Nodes, volume
+from tests.unit.manager.apps.volumes.test_volume_removal import Nodes, volume
 
 KEY, STAND_IN = "hush-key", withheld_value("VPN")
 WEB = "services:\n  web: {image: 'web:1', environment: ['LOG=${LOG:-info}']}\n"

@@ -15,7 +15,7 @@ from manager.ingress.dns.zone_edits import Wish, WishedName
 from manager.ingress.dns.zone_jobs import Job, Order, Outcome, Poll, Preview, Sync
 from manager.ingress.dns.zone_jobs import Test as CredentialTest
 from shoal.model.api.dns import ZoneRequest
-from tests.knot import ZONE, Knot
+from tests.servers.knot import ZONE, Knot
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # octoDNS's, of itself
 

@@ -20,9 +20,9 @@ from manager.store.kv import Put
 from shoal.model.api.dns import NamesRequest, ZoneRequest
 from shoal.model.ingress.dns_records import DnsZoneState
 from shoal.model.objects import NodeSession, Task
-from tests.acme_server import ORDERS, Pebble
 from tests.integration.certificates.leader import HTTP_PORT, Leader
-from tests.knot import ZONE, Knot
+from tests.servers.acme_server import ORDERS, Pebble
+from tests.servers.knot import ZONE, Knot
 from tests.unit.manager.api.manager_api import HOSTNAMES, ME, running_manager
 from tests.unit.manager.ingress.certificates.builders import ingress_on, routed
 

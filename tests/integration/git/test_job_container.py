@@ -33,8 +33,8 @@ from shoal.model.git.jobs import (
 from shoal.model.git.limits import SCRATCH_FILES
 from tests.contract.oci_programs import program, states
 from tests.contract.programs.test_git import over_https, over_ssh, server
-from tests.http_receiver import http_receiver
 from tests.polling import eventually
+from tests.servers.http_receiver import http_receiver
 
 __all__ = ["program", "server"]
 

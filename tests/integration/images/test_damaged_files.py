@@ -15,7 +15,7 @@ from agent.images.trust.signatures import Evidence
 from agent.runtime.oci import rootfs
 from shoal.common.linux import libc
 from shoal.model.errors import Internal, NotFound
-from tests.file_damage import ALL_DAMAGES
+from tests.damage.file_damage import ALL_DAMAGES
 from tests.integration.images.damaged_store import BASE, OWN, TOP, Host
 from tests.integration.images.file_kinds import IMAGE_FILES
 from tests.integration.images.small_registry import KIND, Registry

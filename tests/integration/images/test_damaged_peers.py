@@ -6,7 +6,7 @@ from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry.endpoints import Peers
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
-from tests.file_damage import DAMAGES
+from tests.damage.file_damage import DAMAGES
 from tests.integration.images.test_sharing import Lab, opened, peer
 from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar
 

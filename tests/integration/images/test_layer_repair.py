@@ -21,7 +21,7 @@ from shoal.common.linux import libc
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import ResourceExhausted
 from shoal.model.formats.registry_auth import RegistryAuth
-from tests.file_damage import ALL_DAMAGES, zeroed
+from tests.damage.file_damage import ALL_DAMAGES, zeroed
 from tests.integration.images.damaged_store import BASE, TOP, Host
 from tests.integration.images.small_registry import Registry
 from tests.unit.agent.images.crafting import (

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from agent.ingress.health_url import NodeHealth
 from shoal.model.ingress.front_proxies import with_proxy_flags
-from tests.haproxy import FORGED, haproxy
 from tests.integration.ingress.test_behind_proxy import (
     PROXIES,
     PROXY,
@@ -21,6 +20,7 @@ from tests.integration.ingress.test_behind_proxy import (
 )
 from tests.integration.ingress.test_traefik import backend, started
 from tests.polling import until
+from tests.servers.haproxy import FORGED, haproxy
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 VISITOR = "127.0.9.7"

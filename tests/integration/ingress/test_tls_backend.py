@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.ingress.tls_backend import tls_backend
 from tests.polling import until
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 
 @pytest.fixture

@@ -31,8 +31,8 @@ from tests.integration.packaging.small_packages import (
     serving_package,
     small_package,
 )
-from tests.laptop import Laptop
-from tests.scratch_system import ScratchSystem, scratch_system
+from tests.systems.laptop import Laptop
+from tests.systems.scratch_system import ScratchSystem, scratch_system
 
 pytestmark = [pytest.mark.root, needs_sshd, pytest.mark.timeout(600)]
 

@@ -18,7 +18,7 @@ from agent.runtime.oci import pidfd
 from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import InvalidArgument
 from tests.containers import make_container, make_plugins, make_record
-from tests.fuse import fuse_without_server
+from tests.servers.fuse import fuse_without_server
 from tests.tools import UNSUPPORTED
 
 pytestmark = [

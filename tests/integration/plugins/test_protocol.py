@@ -30,7 +30,7 @@ from shoal.cli.sandbox.processes import network_namespaces
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
 from tests.containers import make_plugins
-from tests.fuse import fuse_without_server
+from tests.servers.fuse import fuse_without_server
 from tests.tools import UNSUPPORTED
 
 pytestmark = pytest.mark.root

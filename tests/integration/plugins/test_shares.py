@@ -13,7 +13,7 @@ from shoal.common.linux import libc
 from shoal.model.api.node_checks.host_paths import PathKind, PathState
 from shoal.model.errors import Conflict
 from tests.containers import make_plugins, make_shares
-from tests.fuse import fuse_without_server, rclone_mount
+from tests.servers.fuse import fuse_without_server, rclone_mount
 
 pytestmark = pytest.mark.root
 

@@ -26,7 +26,7 @@ from shoal.common.host.state_layout import keep_directories, repair_layout
 from shoal.model.assignment import OutdatedVolume, Stamp
 from shoal.model.errors import Unavailable
 from tests.containers import make_record, make_shares
-from tests.file_damage import RECORD_DAMAGES, cut, missing
+from tests.damage.file_damage import RECORD_DAMAGES, cut, missing
 from tests.unit.agent.replication.pair import NEW
 
 

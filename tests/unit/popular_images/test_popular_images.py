@@ -20,7 +20,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, Mount, TaskSpec
 from shoal.model.volumes.written_volumes import is_temporary_path
 from tests.unit.manager.apps.app_cluster import simulated
-from tests.unit.manager.apps.test_database_versions import db, running
+from tests.unit.manager.apps.plan.test_database_versions import db, running
 
 
 class Expected(msgspec.Struct, forbid_unknown_fields=True):

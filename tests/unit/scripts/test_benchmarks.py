@@ -3,9 +3,9 @@
 import pytest
 
 from scripts.benchmarks.command import exit_status
-from scripts.benchmarks.comparison import by_runtime, summary, take_turns
-from scripts.benchmarks.docker_engine import checked_version
 from scripts.benchmarks.regression import PREVIOUS_RELEASE, verdict
+from scripts.benchmarks.tools.comparison import by_runtime, summary, take_turns
+from scripts.benchmarks.tools.docker_engine import checked_version
 from tests.upgrade.versions import FOURTH, RELEASES
 
 

@@ -18,7 +18,7 @@ from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
 from shoal.model.access.audit import Caller, CallerKind
 from tests.loopback import free_port
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 CLAIM = {CALLER: encode_caller(Caller(kind=CallerKind.PERSON, name="other", via="dashboard"))}
 

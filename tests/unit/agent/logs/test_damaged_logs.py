@@ -6,7 +6,7 @@ import pytest
 
 from agent.logs.compressed import compress
 from agent.logs.query import LogQuery
-from tests.file_damage import cut, empty, garbage, zeroed
+from tests.damage.file_damage import cut, empty, garbage, zeroed
 from tests.unit.agent.logs.writing import BEGINNING, out, read, write
 
 

@@ -10,7 +10,7 @@ from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.stalls import waited_seconds, watching_stalls
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
-from tests.stalls import stall
+from tests.damage.stalls import stall
 
 
 async def run_for(seconds: float, *, runs: float, waits: float) -> None:

@@ -34,7 +34,7 @@ from tests.unit.manager.apps.canary_cluster import (
     web,
     with_canaries,
 )
-from tests.unit.manager.apps.test_node_faults import FULL, OFFLINE
+from tests.unit.manager.apps.rollout.test_node_faults import FULL, OFFLINE
 from tests.unit.manager.apps.test_updates import (
     MIGRATED,
     contents,

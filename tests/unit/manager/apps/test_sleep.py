@@ -23,7 +23,7 @@ from shoal.model.traffic import NodeTraffic
 from tests.controllers import run_controller
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
-from tests.unit.manager.apps.test_domains import change
+from tests.unit.manager.apps.networks.test_domains import change
 from tests.unit.manager.apps.test_stop_and_start import live, restart, scale, start, stop
 
 IDLE = 20

@@ -30,7 +30,7 @@ from tests.unit.manager.apps.app_cluster import (
     simulated,
 )
 from tests.unit.manager.apps.canary_cluster import report_abilities
-from tests.unit.manager.apps.test_rollout_rights import DEPLOYER, account, caller
+from tests.unit.manager.apps.rollout.test_rollout_rights import DEPLOYER, account, caller
 
 DIGEST = "sha256:" + "a" * 64
 MIGRATED = after("app", "migrate", "completed_successfully")

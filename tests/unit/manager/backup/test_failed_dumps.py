@@ -11,7 +11,10 @@ from shoal.model.formats.wording import utc_text
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.defined_apps import back_up_shop, defined_apps, with_place
 from tests.unit.manager.backup.migrating_app import with_shop
-from tests.unit.manager.backup.test_restore_verdict import crash_on_old_data, effects
+from tests.unit.manager.backup.volume_restore.test_restore_verdict import (
+    crash_on_old_data,
+    effects,
+)
 
 DENIED = "the dump of service db failed: access denied"
 

@@ -9,7 +9,7 @@ import pytest
 
 from manager.daemon.accept_watch import watch_accepting
 from shoal.model.errors import Unavailable
-from tests.stalls import stall
+from tests.damage.stalls import stall
 
 pytestmark = pytest.mark.looptime
 

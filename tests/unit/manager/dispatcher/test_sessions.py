@@ -21,9 +21,9 @@ from shoal.model.changes import Create, Group
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeReport
+from tests.damage.stalls import stall
 from tests.doubles.seeded_ids import SeededIds
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
-from tests.stalls import stall
 from tests.unit.manager.dispatcher.simulated_managers import Agent, until, world
 from tests.unit.shoal.common.trusted import FixedClock
 

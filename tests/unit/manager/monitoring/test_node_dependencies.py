@@ -26,7 +26,7 @@ from tests.unit.manager.apps.placed_apps import (
     set_availability,
     volume,
 )
-from tests.unit.manager.apps.test_port_placement import LAN, give, on
+from tests.unit.manager.apps.plan.test_port_placement import LAN, give, on
 
 
 def members(**options):

@@ -14,10 +14,10 @@ from manager.store.election import Candidate, Election
 from manager.store.keys import LEADER_KEY
 from manager.store.leader_lease import ALONE_TTL
 from shoal.model import errors
+from tests.damage.stalls import stall
 from tests.doubles.patience import FixedPatience, etcd_of_three, set_voters
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.polling import until
-from tests.stalls import stall
 
 pytestmark = pytest.mark.looptime
 

@@ -8,7 +8,7 @@ from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.model.api.host_problems import Remedy
-from tests.file_damage import ALL_DAMAGES
+from tests.damage.file_damage import ALL_DAMAGES
 
 RESTORE = (Remedy(label="Restore it"),)
 

@@ -25,7 +25,7 @@ from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import IdentityStore
 from shoal.common.pki.unlock_key import format_unlock_key
-from tests.file_damage import ALL_DAMAGES, garbage, put_back
+from tests.damage.file_damage import ALL_DAMAGES, garbage, put_back
 from tests.unit.shoal.common.test_certificates_and_identity import (  # noqa: F401 - a fixture
     authority,
     make_identity,

@@ -16,7 +16,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
 from tests.loopback import free_port
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 from tests.unit.agent.api.listeners.test_read_only_socket import Follower
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]

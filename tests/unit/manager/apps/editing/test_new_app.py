@@ -14,7 +14,7 @@ from shoal.model.shoal_labels import flag_domains
 from shoal.model.stack_labels import APP_LABEL
 from tests.unit.manager.api.manager_api import manager_api
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
-from tests.unit.manager.apps.test_stored_rollouts import allow_ingress
+from tests.unit.manager.apps.rollout.test_stored_rollouts import allow_ingress
 
 TEXT = """name: other
 services:

@@ -17,7 +17,7 @@ from manager.ingress.certificates.pem_bundle import read_bundle
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.common.pki.certificates import load_chain, load_key, new_csr_pem, new_key_pem
 from shoal.model.errors import InvalidArgument
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 from tests.unit.manager.api.manager_api import manager_api
 
 FORMS: dict[str, Callable[[str], bytes]] = {

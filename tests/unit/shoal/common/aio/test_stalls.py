@@ -13,7 +13,7 @@ from shoal.common.aio.stalls import (
     watching_stalls,
 )
 from shoal.common.clock import monotonic
-from tests.stalls import stall
+from tests.damage.stalls import stall
 
 pytestmark = pytest.mark.looptime
 

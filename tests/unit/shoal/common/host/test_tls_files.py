@@ -14,7 +14,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.tls_files import read_tls_files
 from shoal.model.errors import InvalidArgument
-from tests.tls_authority import TlsAuthority
+from tests.servers.tls_authority import TlsAuthority
 
 
 @pytest.fixture

@@ -1,0 +1,1 @@
+"""What benchmarks share: sandboxes, baselines, earlier releases, and measuring."""
