@@ -6,7 +6,7 @@ Run `make reference` after you change a command, a flag or a help text.
 import argparse
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from scripts.reference.markdown import REFERENCE, filled
 from shoal.cli.__main__ import GROUPS, VERBS, build_parser
@@ -17,25 +17,28 @@ from shoal.cli.help.parser import Parser
 
 PAGE = REFERENCE / "cli.md"
 _SHARED_BY = 3
-"""An option that is the same in this many commands is described once."""
+"""An argument or option that is the same in this many commands is described once."""
 _LITERAL = re.compile(r"(`[^`]*`)")
 
 Shared = Mapping[str, str]
-"""The list item of each shared option, by its flag."""
+"""The list item of each shared argument or option, by its name."""
 
 
 def page_text() -> str:
     commands = list(_below(build_parser({verb.name for verb in VERBS})))
-    shared = _shared_options(commands)
+    shared = _shared(commands)
     index = (
         f"- {heading}: " + ", ".join(f"[{verb.name}](#shoal-{verb.name})" for verb in verbs)
         for heading, verbs in GROUPS.items()
     )
     blocks = [
         "\n".join(index),
+        "## Shared arguments",
+        "These apply wherever a command's section does not describe the argument.",
+        "\n".join(item for name, item in shared.items() if not name.startswith("-")),
         "## Shared options",
         'A command\'s section names the ones that it takes, after "Shared".',
-        "\n".join(shared.values()),
+        "\n".join(item for name, item in shared.items() if name.startswith("-")),
         f"Commands with `--s3-endpoint` work with backups. {CREDENTIALS_HELP}",
         *(block for command in commands for block in _section(command, shared)),
     ]
@@ -48,18 +51,23 @@ def _below(parser: Parser) -> Iterator[Parser]:
         yield from _below(command)
 
 
-def _shared_options(commands: Iterable[Parser]) -> Shared:
-    """Return the options that many commands have; of one flag, the most frequent meaning."""
-    counts = Counter(
-        (_flag(action), _item(command, action))
-        for command in commands
-        for action in _arguments(command)
-        if action.option_strings
-    )
+def _shared(commands: Sequence[Parser]) -> Shared:
+    """Return the arguments that many commands have; of one name, the most frequent meaning.
+
+    A positional argument is not shared if some command has no help text for it: the shared
+    meaning would seem to apply there.
+    """
+    arguments = [(command, action) for command in commands for action in _arguments(command)]
+    undescribed = {
+        _name(command, action)
+        for command, action in arguments
+        if not action.option_strings and not action.help
+    }
+    counts = Counter((_name(*argument), _item(*argument)) for argument in arguments)
     shared: dict[str, str] = {}
-    for (flag, item), count in counts.most_common():
-        if count >= _SHARED_BY:
-            shared.setdefault(flag, item)
+    for (name, item), count in counts.most_common():
+        if count >= _SHARED_BY and name not in undescribed:
+            shared.setdefault(name, item)
     return dict(sorted(shared.items()))
 
 
@@ -73,11 +81,12 @@ def _section(parser: Parser, shared: Shared) -> Iterator[str]:
     yield f"{text} Arguments: `{usage}`" if usage else text
     items, flags = [], []
     for action in arguments:
-        item = _item(parser, action)
-        if action.option_strings and shared.get(_flag(action)) == item:
-            flags.append(f"`{_flag(action)}`")
-        elif action.option_strings or action.help:
-            items.append(item)
+        name, item = _name(parser, action), _item(parser, action)
+        if shared.get(name) != item:
+            if action.option_strings or action.help:
+                items.append(item)
+        elif action.option_strings:
+            flags.append(f"`{name}`")
     if items:
         yield "\n".join(items)
     if flags:
@@ -103,7 +112,10 @@ def _arguments(parser: Parser) -> list[argparse.Action]:
 
 
 def _examples(parser: Parser) -> list[str]:
-    return [line for line in examples_of(parser.prog) if line != parser.prog]
+    """Return the examples, unless they only repeat the usage with plain names filled in."""
+    examples = [line for line in examples_of(parser.prog) if line != parser.prog]
+    only_names = re.compile(rf"{parser.prog}( \w[\w.-]*)+")
+    return [] if all(map(only_names.fullmatch, examples)) else examples
 
 
 def _usage(parser: Parser, arguments: list[argparse.Action]) -> str:
@@ -114,14 +126,17 @@ def _usage(parser: Parser, arguments: list[argparse.Action]) -> str:
     return " ".join(formatter.format_help().removeprefix(parser.prog).split())
 
 
-def _flag(action: argparse.Action) -> str:
+def _name(parser: Parser, action: argparse.Action) -> str:
+    """Return an option's long flag, or a positional argument's placeholder."""
+    if not action.option_strings:
+        return parser._get_formatter()._format_action_invocation(action)
     return next((f for f in action.option_strings if f[1] == "-"), action.option_strings[0])
 
 
 def _item(parser: Parser, action: argparse.Action) -> str:
     formatter = parser._get_formatter()
     if not action.option_strings:
-        name = formatter._format_action_invocation(action)
+        name = _name(parser, action)
     else:
         value = formatter._format_args(action, action.dest.upper()) if action.nargs != 0 else ""
         name = f"{', '.join(action.option_strings)} {value}".strip()

@@ -22,13 +22,19 @@ def _table(metrics: Mapping[str, Metric]) -> str:
     rows = (
         (
             f"`{PREFIX}{name}{_braced(metric.labels) if other_labels else ''}`",
-            metric.type,
-            described(metric.help, f"the metric {name}", "give it a help text"),
+            described(metric.help, f"the metric {name}", "give it a help text")
+            + _unusual_type(name, metric),
         )
         for name, metric in metrics.items()
     )
     sentence = "" if other_labels else f"Each has the labels {code_list(labels)}.\n\n"
-    return sentence + table(("Metric", "Type", "Description"), rows)
+    return sentence + table(("Metric", "Description"), rows)
+
+
+def _unusual_type(name: str, metric: Metric) -> str:
+    """Name the metric's type if it differs from the rule in the page's introduction."""
+    usual = "counter" if name.endswith("_total") else "gauge"
+    return "" if metric.type == usual else f" A {metric.type}."
 
 
 def _braced(labels: tuple[str, ...]) -> str:
