@@ -303,9 +303,13 @@ class Register(_message.Message):
     MERGES_PEERS_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
     shares_images: _builtins.bool
-    """The host gets images from other hosts. Earlier versions know registries only."""
+    """The host gets images from other hosts.
+    COMPAT(peer 0.1): Agents of 0.1 know registries only.
+    """
     merges_peers: _builtins.bool
-    """The agent reads a difference's peers and removed_peers. Since version 0.3."""
+    """The agent reads a difference's peers and removed_peers.
+    COMPAT(peer 0.2): False from agents before 0.3.
+    """
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
@@ -324,7 +328,7 @@ class Register(_message.Message):
 
     @_builtins.property
     def machine(self) -> Global___MachineReport:
-        """Since version 0.4."""
+        """COMPAT(peer 0.3): Agents before 0.4 send none."""
 
     def __init__(
         self,
@@ -380,7 +384,9 @@ Global___MachineReport: _TypeAlias = MachineReport  # noqa: Y015
 
 @_typing.final
 class VolumeReport(_message.Message):
-    """The host's named volumes. Earlier versions send none."""
+    """The host's named volumes.
+    COMPAT(peer 0.1): Agents of 0.1 send none.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -400,17 +406,19 @@ class VolumeReport(_message.Message):
 
     @_builtins.property
     def details(self) -> Global___VolumeDetails:
-        """Since version 0.3."""
+        """COMPAT(peer 0.2): Agents before 0.3 send none."""
 
     @_builtins.property
     def replication(self) -> _types_pb2.ReplicationReport: ...
     @_builtins.property
     def written(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The anonymous volumes that its tasks have written to. Since version 0.5."""
+        """The anonymous volumes that its tasks have written to.
+        COMPAT(peer 0.4): Agents before 0.5 send none.
+        """
 
     @_builtins.property
     def histories(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.CopyHistory]:
-        """Since version 0.6."""
+        """COMPAT(peer 0.5): Agents before 0.6 send none."""
 
     def __init__(
         self,
@@ -512,9 +520,13 @@ class Welcome(_message.Message):
     session_id: _builtins.str
     heartbeat_ns: _builtins.int
     version: _builtins.str
-    """The manager's version of Shoal; 0.1 sends none."""
+    """The manager's version of Shoal.
+    COMPAT(peer 0.1): Managers of 0.1 send none.
+    """
     answers_shutdowns: _builtins.bool
-    """The manager sends ShutdownAnswer. Since version 0.4."""
+    """The manager sends ShutdownAnswer.
+    COMPAT(peer 0.3): False from managers before 0.4.
+    """
     def __init__(
         self,
         *,
@@ -576,7 +588,9 @@ class HeartbeatAck(_message.Message):
 
     TIME_FIELD_NUMBER: _builtins.int
     time: _builtins.float
-    """The manager's Unix time. Since version 0.5."""
+    """The manager's Unix time.
+    COMPAT(peer 0.4): Managers before 0.5 send none.
+    """
     def __init__(
         self,
         *,

@@ -30,7 +30,7 @@ class FindImageRequest(_message.Message):
     needs_relay: _builtins.bool
     """The node reaches none of the hosts that it was told."""
     takes_tickets: _builtins.bool
-    """False from version 0.2.0: the hosts are then told to remember what the node may read."""
+    """COMPAT(peer 0.2): False from 0.2: the hosts are then told to remember what the node may read."""
     def __init__(
         self,
         *,
@@ -275,7 +275,9 @@ class CheckSharingResponse(_message.Message):
     MANAGERS_KEEP_GZIP_FIELD_NUMBER: _builtins.int
     by_all: _builtins.bool
     managers_keep_gzip: _builtins.bool
-    """Every manager keeps the blobs of another one's build step as they are. False before 0.6.0."""
+    """Every manager keeps the blobs of another one's build step as they are.
+    COMPAT(peer 0.5): False from managers before 0.6.
+    """
     def __init__(
         self,
         *,
@@ -321,9 +323,9 @@ class FindNeededResponse(_message.Message):
     KNOWS_SEEDS_FIELD_NUMBER: _builtins.int
     KNOWS_TAGS_FIELD_NUMBER: _builtins.int
     knows_seeds: _builtins.bool
-    """False from version 0.2.0, which overlooks the images that volumes are seeded from."""
+    """COMPAT(peer 0.2): False from 0.2, which overlooks the images that volumes are seeded from."""
     knows_tags: _builtins.bool
-    """False before version 0.6.0, which overlooks the images that a spec names only by a tag."""
+    """COMPAT(peer 0.5): False before 0.6: those overlook the images that a spec names only by a tag."""
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property

@@ -1,7 +1,9 @@
-"""Lets a running supervisor of version 0.2.0 recognize this version as completely installed.
+"""Lets a running supervisor recognize this version as completely installed.
 
-After an upgrade by pip or git, that supervisor forks no child until its list of modules can be
-imported again, but some of those modules have moved.
+After an upgrade by pip or git, an older supervisor forks no child until its list of modules can
+be imported again, but some of those modules have moved.
+
+COMPAT(peer 0.2): A supervisor of 0.2.0 checks its own list of modules.
 """
 
 import sys

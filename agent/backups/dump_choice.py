@@ -48,8 +48,8 @@ class Dump(msgspec.Struct, frozen=True):
     """A volume's dump. The data is at `path` in the volume, `directory` in the container.
 
     Attributes:
-        is_optional: releases up to 0.5 do not know the server's process or image, and save its
-            files. So if this dump fails, the files are a doubted backup and not a failed one.
+        is_optional: if this dump fails, the saved files are a doubted backup and not a failed
+            one.
     """
 
     container: str
@@ -57,6 +57,8 @@ class Dump(msgspec.Struct, frozen=True):
     format: DumpFormat
     directory: str
     path: str = ""
+    # COMPAT(stored 0.5): Releases up to 0.5 do not know the server's process or image, and save
+    # its files.
     is_optional: bool = False
 
 

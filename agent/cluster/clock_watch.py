@@ -124,7 +124,9 @@ class ClockWatch:
         sent_at, challenge = monotonic(), self._challenges.pop(manager, "")
         try:
             answer = await ask_time(manager, self._current.get(), report, challenge)
-        except ClusterError as error:  # it is down, or older than 0.5
+        except ClusterError as error:
+            # COMPAT(peer 0.4): A manager before 0.5 lacks the call, and is skipped like one
+            # that is down.
             _log.debug("clock not compared", manager=manager, reason=str(error))
             return None
         self._challenges[manager] = answer.challenge

@@ -66,7 +66,8 @@ def mesh_of(
                 tunnel=peer.tunnel,
             )
             for peer in mesh.peers
-            if ":" not in peer.address  # versions before 0.3 let such a host join
+            # COMPAT(stored 0.2): Versions before 0.3 let a host with an IPv6 address join.
+            if ":" not in peer.address
         ),
         udp_port=mesh.port,
         prefix6=mesh.prefix6,

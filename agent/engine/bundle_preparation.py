@@ -78,8 +78,9 @@ class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
         """The default parent of containers' cgroups.
 
         Host monitors such as netdata recognise a container by `docker` before its id. The
-        parent is kept in the container's record; records of earlier versions have none.
+        parent is kept in the container's record.
         """
+        # COMPAT(stored 0.1): The records of 0.1 have no parent.
         return f"{self.cgroup_parent}/docker"
 
 

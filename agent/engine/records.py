@@ -289,11 +289,9 @@ def _append(file: FileIO, size: int, data: bytes) -> None:
 
 
 def read(data: bytes) -> Record:
-    """Parse a record file.
-
-    In old records the endpoint itself is the only interface; it is converted, so that the
-    container survives an upgrade.
-    """
+    """Parse a record file."""
+    # COMPAT(stored 0.1): In old records the endpoint itself is the only interface; it is
+    # converted, so that the container survives an upgrade.
     text = current_line(data)
     record = msgspec.json.decode(text, type=Record)
     if record.endpoint is None or record.endpoint.interfaces:

@@ -68,10 +68,11 @@ class KeepalivedFiles:
         return self.write(election.CONFIG_FILE, text)
 
     def set_priority(self, value: int) -> None:
-        """Write the file that a keepalived of Shoal 0.4 watches, and link it into `TRACKED`.
+        """Write the priority file, and link it into `TRACKED`.
 
         The container can write there, so nothing in that directory is opened.
         """
+        # COMPAT(stored 0.4): A keepalived that 0.4 started watches this file.
         self.write(election.PRIORITY_FILE, election.priority_file(value))
         file = self.directory / election.PRIORITY_FILE
         tracked = self.directory / election.TRACKED / file.name

@@ -75,11 +75,10 @@ class ImageMaker:
         return platform
 
     async def compresses(self, draft: Draft) -> bool:
-        """Whether an image's new layers are gzipped.
-
-        A manager before 0.6 decompresses the steps that it takes from another one. Its image
-        would get another digest, and a deploy of an unchanged project would restart tasks.
-        """
+        """Whether an image's new layers are gzipped."""
+        # COMPAT(peer 0.5): A manager before 0.6 decompresses the steps that it takes from
+        # another one. Its image would get another digest, and a deploy of an unchanged project
+        # would restart tasks.
         return draft.step is None or await self._store.other_hosts.managers_keep_gzip()
 
     async def make(

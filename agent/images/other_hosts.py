@@ -32,8 +32,9 @@ class ClusterImages(Protocol):
         """Return the digests and image ids used by a service or a retained app version.
 
         Raises:
-            ClusterError: no manager responds, or it runs an earlier version.
+            ClusterError: no manager responds, or it lacks the call.
         """
+        # COMPAT(peer 0.2): A manager before 0.3 does not know the call.
         ...
 
     async def needed_pulls(self, names: Collection[str]) -> set[str]:
@@ -59,7 +60,8 @@ class ClusterImages(Protocol):
         ...
 
     async def are_shared(self) -> bool:
-        """Whether all hosts can fetch images from peers; earlier versions cannot."""
+        """Whether all hosts can fetch images from peers."""
+        # COMPAT(peer 0.1): Hosts of 0.1 cannot.
         ...
 
     async def managers_keep_gzip(self) -> bool:

@@ -143,7 +143,8 @@ class Pusher:
             await upload.blob(manifest.config)
         if layers == manifest.layers:
             return content  # as it was pulled, so it keeps its digest
-        return with_one_format(_with_layers(content, layers))  # builds before 0.3 mixed them
+        # COMPAT(stored 0.2): Builds before 0.3 mixed the formats in one manifest.
+        return with_one_format(_with_layers(content, layers))
 
 
 def mount_sources(

@@ -1,7 +1,9 @@
 """Authorizes other nodes to read manifests from this host or relay through it.
 
-A node presents a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has no tickets: if a
-transfer involves such a node, the manager stores a grant in this host's memory instead.
+A node presents a ticket (`shoal.common.pki.image_tickets`).
+
+COMPAT(peer 0.2): Version 0.2.0 has no tickets: if a transfer involves such a node, the manager
+stores a grant in this host's memory instead.
 """
 
 from collections.abc import Callable

@@ -40,6 +40,7 @@ CPU_SHARES = 16 * 1024
 The shares are not in the spec, so that an upgrade restarts no Traefik.
 """
 _PROGRAM = "/traefik"
+# COMPAT(peer 0.1): Managers of 0.1 send no routes.
 _OLD_MANAGER = "this node's manager sends no routes: upgrade all managers"
 
 

@@ -86,8 +86,9 @@ def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
 def counts_sides(command: Sequence[str]) -> bool:
     """Whether a Traefik with this command line has the counters that a canary needs.
 
-    Not if Shoal 0.2 started it, or if the user's flags configure its metrics.
+    Not if the user's flags configure its metrics.
     """
+    # COMPAT(stored 0.2): A Traefik that 0.2 started lacks them.
     return all(flag in command for flag in _METRICS_FLAGS)
 
 

@@ -1,7 +1,9 @@
 """Sums up the chart file of minutes into a second one, whose slots are hours. Blocking.
 
-Hours have their own route, so an older agent causes a warning instead of a silent gap. A chart
-adds up the maxima of memory, which can exceed what was used at any one time.
+A chart adds up the maxima of memory, which can exceed what was used at any one time.
+
+COMPAT(peer 0.3): Hours have their own route, so an agent before 0.4 causes a warning instead of
+a silent gap.
 """
 
 from collections import defaultdict

@@ -66,7 +66,7 @@ class AttachedEndpoints:
         """Adopt an endpoint from the records; return False if it is already known."""
         if endpoint.container in self._endpoints:
             return False
-        # older agents stored no link
+        # COMPAT(stored 0.1): Agents of 0.1 stored no link.
         interfaces = tuple(
             interface
             if interface.link or interface.network not in (BRIDGE, GWBRIDGE)

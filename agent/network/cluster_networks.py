@@ -247,7 +247,8 @@ class ActiveClusterNetworks:
         self, active: _ActiveNetwork, endpoints: Collection[NetworkEndpoint]
     ) -> VxlanEntries:
         """Return endpoints' VXLAN entries; encrypted networks need a tunnel address."""
-        # versions before 0.3 let hosts join with an IPv6 data path, which VXLAN cannot reach
+        # COMPAT(stored 0.2): Versions before 0.3 let hosts join with an IPv6 data path, which
+        # VXLAN cannot reach.
         forwarding = {
             endpoint.mac: endpoint.underlay
             for endpoint in endpoints

@@ -76,7 +76,8 @@ class PeerProbe:
             if await _answering(peers, seconds) or (not peers and waited > _SUBNET_SECONDS):
                 return
             if network is not None and peers and waited > _JOIN_SECONDS:
-                # before version 0.3, a peer's firewall may drop the probe but let pings pass
+                # COMPAT(peer 0.2): Before version 0.3, a peer's firewall may drop the probe but
+                # let pings pass.
                 address = gateway_of(peers[0].subnet)
                 if await asyncio.to_thread(ping.answers, address, _PING_BYTES):
                     return

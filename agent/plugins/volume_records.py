@@ -38,7 +38,6 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     Attributes:
         has_mount: whether a file system was ever seen mounted there; None if never checked.
         refused_unmounts: the number of refused Unmounts since the last Mount.
-        allows_dockerenv: false in the records from before 0.6, when containers had none.
     """
 
     driver: str
@@ -46,6 +45,8 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     references: Mapping[str, Reference] = {}
     has_mount: bool | None = None
     refused_unmounts: int = 0
+    # COMPAT(stored 0.5): False in the records from before 0.6, when containers had no
+    # `/.dockerenv`.
     allows_dockerenv: bool = False
 
     @property

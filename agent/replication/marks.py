@@ -1,6 +1,7 @@
 """The text of a mark: random, after its `Generation` if it has one. Pure.
 
-Agents before 0.6 only store and compare marks, so they keep a generation without knowing it.
+COMPAT(peer 0.5): Agents before 0.6 only store and compare marks, so they keep a generation
+without knowing it.
 """
 
 import re

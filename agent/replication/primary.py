@@ -129,7 +129,8 @@ async def _confirm(copy: Copy, previous: str, seconds: float) -> None:
 async def checkpoint(copy: Copy) -> None:
     """Clear the bitmap of what both copies have, once a new mark stands for those writes."""
     await copy.local.checkpoint(lambda: advance(copy, _CHECKPOINT_CALL_SECONDS))
-    if copy.saved.generation is None:  # the mark is from before 0.6
+    # COMPAT(stored 0.5): A mark from before 0.6 has no generation.
+    if copy.saved.generation is None:
         await advance(copy)
 
 

@@ -86,11 +86,9 @@ class Replicator:
     def assign(
         self, record: VolumeRecord, address: str, history: AssignedHistory | None
     ) -> None:
-        """Take a record from the managers, and the IP address of its secondary.
-
-        A manager before 0.6 does not say whether a person has chosen the primary, so any may
-        have been.
-        """
+        """Take a record from the managers, and the IP address of its secondary."""
+        # COMPAT(peer 0.5): A manager before 0.6 does not say whether a person has chosen the
+        # primary, so any may have been.
         if record.epoch >= self._record.epoch and self._discard is None:
             self._record, self._address = record, address
             history = history or AssignedHistory(uid=record.uid, chosen_epoch=record.epoch)

@@ -1,7 +1,8 @@
 """The file beside a volume's `_data` that has its `Users`. Blocking.
 
-Inside a replicated volume it is part of the file system, so it follows a failover. A volume of
-an earlier release has none.
+Inside a replicated volume it is part of the file system, so it follows a failover.
+
+COMPAT(stored 0.5): A volume from before 0.6 lacks the file.
 """
 
 import os

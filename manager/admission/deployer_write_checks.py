@@ -268,7 +268,8 @@ class StoreLimits:
                     await self._refuse_privileged(subject, spec)
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
-        """Yield a violation if a 0.1 manager could leak a login to a new registry."""
+        """Yield a violation if a stored login could leak to a new registry."""
+        # COMPAT(peer 0.1): A manager of 0.1 would send the stored login to any registry.
         if before is None or image_registry(before.spec) == image_registry(after.spec):
             return
         if keeps_login(self._sealer, before, after):

@@ -109,7 +109,8 @@ def has_settings(view: View) -> bool:
 
 
 def withholding(m: ManagerParts, c: Context) -> Reconcile:
-    """Record what managers before 0.5 withheld: a removal from a full store could not."""
+    """Record the withheld values ahead of time: a removal from a full store could not."""
+    # COMPAT(stored 0.4): Managers before 0.5 did not record what they withheld.
     from manager.apps.files.admin_only_rules import Withholding
 
     async def reconcile() -> float | None:
@@ -129,6 +130,7 @@ def rollouts(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
+    # COMPAT(peer 0.2): A leader before 0.3 ignores stored rollouts.
     return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile_for_old_leader
 
 

@@ -80,7 +80,8 @@ class Admission:
         raise AlreadyExists(Why.IS_COPY(detail=detail).text)
 
     def is_holder(self, node: NodeID, boot_id: str) -> bool:
-        """Whether a boot may keep its session. An agent before 0.4 names none."""
+        """Whether a boot may keep its session."""
+        # COMPAT(peer 0.3): An agent before 0.4 names no boot.
         record = holder_of(self._memory, node)
         return not boot_id or record is None or record.machine.boot_id == boot_id
 

@@ -10,7 +10,8 @@ from shoal.model.replication.reports import CopyReport, ReplicationReport
 def updated_histories(
     known: NodeHistories, report: ReplicationReport, histories: Sequence[CopyHistory]
 ) -> NodeHistories:
-    """Return what is known after a report. Agents before 0.6 send no `histories`."""
+    """Return what is known after a report."""
+    # COMPAT(peer 0.5): Agents before 0.6 send no `histories`.
     reported = {history.uid: history for history in histories}
     copies = (
         _updated(known.copy_of(uid), copy, reported.get(uid, CopyHistory(uid=uid)))

@@ -75,11 +75,9 @@ class StampCheck:
         return await self._epoch_at(applied.revision) in (None, applied.epoch)
 
     async def _was_lost_at(self, node: NodeID, revision: int) -> bool:
-        """Whether the node had no session at a revision, and has not been connected since.
-
-        Only the single manager asks: others may be older than 0.6, and stamp assignments
-        before their memory shows the session.
-        """
+        """Whether the node had no session at a revision, and has not been connected since."""
+        # COMPAT(peer 0.5): Other managers may be older than 0.6, and stamp assignments before
+        # their memory shows the session. So only a single manager asks.
         known = self._memory.node(node)
         if known is None or known.lost_since is None or len(managers_in(self._memory)) > 1:
             return False

@@ -79,7 +79,8 @@ def _mesh_writes(view: View, node: NodeID, report: MeshReport | None) -> list[Pu
 
 
 def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
-    """Return the write of a node's replication report; a downgraded agent's is emptied."""
+    """Return the write of a node's replication report."""
+    # COMPAT(peer 0.2): The report of an agent that was downgraded below 0.3 is emptied.
     report = volumes.replication if volumes is not None else None
     if report is None and view.keyed(NodeReplication, node) is None:
         return []
@@ -103,7 +104,8 @@ def _history_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> li
 def _machine_writes(
     view: View, node: NodeID, session: str, report: MachineReport | None
 ) -> list[Put]:
-    """Return the write of a node's machine report; a downgraded agent's is emptied."""
+    """Return the write of a node's machine report."""
+    # COMPAT(peer 0.3): The report of an agent that was downgraded below 0.4 is emptied.
     if report is None and view.keyed(NodeMachine, node) is None:
         return []
     session = session if report is not None and report.is_shutting_down else ""

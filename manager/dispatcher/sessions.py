@@ -69,7 +69,7 @@ class AgentSession:
 
     Attributes:
         applied: the assignment version that the agent had at registration, from any manager.
-        boot_id: of the agent's machine; empty for an agent before 0.4.
+        boot_id: of the agent's machine.
         shares_images: the agent gets images from other hosts.
         merges_peers: the agent accepts changed peers instead of the whole list.
         reported: the store writes for the node's last description, to skip unchanged ones.
@@ -87,6 +87,7 @@ class AgentSession:
         self.revision = revision
         self.last_heard = heard
         self.applied: Stamp | None = None
+        # COMPAT(peer 0.3): Empty for an agent before 0.4.
         self.boot_id = ""
         self.shares_images = False
         self.merges_peers = False

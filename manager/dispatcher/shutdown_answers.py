@@ -32,6 +32,8 @@ async def answer_shutdown(
     released_at: float | None = None
     while True:
         await sessions.catch_up()
+        # COMPAT(peer 0.3): A leader before 0.4 moves no tasks at a shutdown, so the node need
+        # not wait.
         may_stop = memory.leader is not None and not memory.leader_runs_shutdowns
         if _is_released(memory, session.node):
             released_at = released_at or monotonic()

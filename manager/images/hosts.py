@@ -91,7 +91,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     Attributes:
         digest: the digest to request from the node, see `agent.api.images.sharing`.
         made_here: the image was built or loaded in the cluster, and is in no known registry.
-        now: the node's clock; None from version 0.2.0, which ignores tickets.
+        now: the node's clock.
         node: the node's ID, filled in by the manager.
         address: the agent API's address and port, filled in by the manager.
     """
@@ -99,6 +99,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     digest: str
     tagged_at: str = ""
     made_here: bool = False
+    # COMPAT(peer 0.2): None from 0.2, which ignores tickets.
     now: Instant | None = None
     node: NodeID = NOBODY
     address: str = ""
@@ -131,7 +132,9 @@ class ImageHosts:
     def managers_keep_gzip(self) -> bool:
         """Whether no manager decompresses the build steps that it takes from another one."""
         return all(
-            has_capability(self._view, n, Capability.GZIP_STEPS) for n in self.managers()
+            # COMPAT(peer 0.5): Managers before 0.6 decompress them.
+            has_capability(self._view, n, Capability.GZIP_STEPS)
+            for n in self.managers()
         )
 
     def keepers(self) -> list[Node]:
@@ -140,6 +143,7 @@ class ImageHosts:
             n
             for n in self._view.nodes()
             if counts_as_ready(self._view, n)
+            # COMPAT(peer 0.1): Nodes of 0.1 store no copies.
             and has_capability(self._view, n, Capability.IMAGE_SHARING)
         ]
         managers = [node for node in able if not _is_worker(node)]
@@ -406,7 +410,8 @@ class ImageHosts:
         try:
             async with awake_timeout(_ANSWER_SECONDS):
                 status, body = await agent_http.get(self._agents, host.id, target)
-            if status != _OK:  # also from agents of earlier versions
+            # COMPAT(peer 0.1): Agents of 0.1 end up here too.
+            if status != _OK:
                 _log.debug("image not found on node", node=host.id, reason=body.decode())
                 return None
             return msgspec.json.decode(body, type=model)

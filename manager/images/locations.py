@@ -97,6 +97,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
                 raise FailedPrecondition(f"{silent} may have the image, and did not respond")
             raise NotFound(self._hosts.why_missing(reference))
         relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else None
+        # COMPAT(peer 0.2): A relay of 0.2 takes no tickets.
         if relay is not None and reader.has_tickets and not relay.takes_tickets:
             # the relay would not forward tickets
             return await self.find(request, Reader(reader.node))

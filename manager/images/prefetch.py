@@ -105,5 +105,6 @@ class ImagePrefetch:
             for n in nodes
             if n
             and counts_as_ready(self._view, n)
+            # COMPAT(peer 0.1): Nodes of 0.1 fetch nothing in advance.
             and has_capability(self._view, n, Capability.IMAGE_SHARING)
         ]

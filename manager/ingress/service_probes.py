@@ -132,7 +132,8 @@ def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
 
 
 def _lost_reply(view: View, service: Service, node: Node) -> str:
-    """A task from before 0.6 answers its macvlan network's subnet over the wrong interface."""
+    # COMPAT(stored 0.5): A task from before 0.6 answers its macvlan network's subnet over the
+    # wrong interface.
     attachments = service.spec.task_template.networks
     for network in filter(None, (view.network(NetworkID(a.target)) for a in attachments)):
         subnets = (network_of(pool.subnet) for pool in network.pools)

@@ -102,6 +102,7 @@ def _state(view: View, service: Service, node: Node, tasks: Sequence[Task]) -> t
         port for port in node.taken_ports if (port.protocol, port.port) in INGRESS_PORTS
     ]:
         return "failed", "; ".join(map(str, taken))
+    # COMPAT(peer 0.1): A node of 0.1 runs no Traefik, and only forwards.
     if not has_capability(view, node, Capability.INGRESS):
         return "forwarding", "its version of Shoal has no ingress"
     if first_unmet(constraints_of(service.spec) or (), node) is not None:

@@ -125,8 +125,8 @@ class Split(ABC):
 class UpdateSplit(Split):
     """The tasks of an update without a canary, such as a rollback. Nothing judges them.
 
-    Its load balancers are named like a canary's, which agents since 0.3 count correctly, and
-    refill during a slow reload.
+    COMPAT(peer 0.3): Its load balancers are named like a canary's, which agents since 0.3 count
+    correctly, and refill during a slow reload.
     """
 
     def __init__(self, http: Definitions, backend: str, new: list[Options]) -> None:
@@ -168,6 +168,8 @@ def update_split(view: View, http: Definitions, backend: str) -> UpdateSplit | N
     updated = [task for task in tasks if running[task.spec_version] == newest]
     new, own = (servers_of(view, service, name, options, t).entries for t in (updated, tasks))
     is_mixed = 0 < len(new) < len(own) and own == http.servers(backend)
+    # COMPAT(peer 0.2): Agents before 0.3 cannot count the sides, so their ingress gets no
+    # split.
     if is_mixed and all(
         has_capability(view, n, Capability.CANARIES) for n in ingress_nodes(view)
     ):

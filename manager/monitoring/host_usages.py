@@ -26,9 +26,11 @@ _LONG_SILENCE_SECONDS = 15.0
 
 
 class HostUsages:
-    """The latest usage report of each node. Older agents report none.
+    """The latest usage report of each node.
 
     `long_silent` holds nodes that have not responded for longer than an agent restart takes.
+
+    COMPAT(peer 0.1): Agents of 0.1 report none.
     """
 
     def __init__(self, view: View, agents: AgentConnector) -> None:
@@ -92,7 +94,8 @@ class HostUsages:
                 async with awake_timeout(USAGE_SECONDS):
                     sending = agent_client(self._agents, node).send(Request("GET", target))
                     response = await stack.enter_async_context(sending)
-                if 400 <= response.status < 500:  # an older agent
+                # COMPAT(peer 0.1): An agent of 0.1 lacks the route.
+                if 400 <= response.status < 500:
                     self.usages.pop(node, None)
                     self._note_answer(node)
                     return

@@ -66,7 +66,7 @@ def keeps_login(sealer: Sealer, before: Service, after: Service) -> bool:
         return False
     registry = image_registry(before.spec)
     old, new = _open(sealer, before), _open(sealer, after)
-    # Earlier versions stored no registry, and an update adds it.
+    # COMPAT(stored 0.1): 0.1 stored no registry, and an update adds it.
     return (unbind_auth(old, registry) or old) == (unbind_auth(new, registry) or new)
 
 

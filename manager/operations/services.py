@@ -157,7 +157,8 @@ class Services:
                 spec = spec_from_client(self._memory, service, request.spec, request.version)
                 wanted = msgspec.structs.replace(request, spec=spec)
             changed = changed_service(self._memory, service, wanted, self._clock.now())
-            # Reseal existing credentials too: older versions did not record their registry.
+            # COMPAT(stored 0.1): Reseal existing credentials too: 0.1 did not record their
+            # registry.
             if text := auth or registry_auth_of(self._sealer, service):
                 given_for = request.spec if auth else service.spec
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)

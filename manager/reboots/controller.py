@@ -146,6 +146,7 @@ class RollingReboots:
     def _checks_machine(self, node_id: NodeID) -> bool:
         """Whether a node looks for dpkg, and tells refusals that pass from lasting ones."""
         node = self._memory.node(node_id)
+        # COMPAT(peer 0.4): Nodes before 0.5 do neither.
         return node is not None and has_capability(self._memory, node, Capability.REBOOT_CHECK)
 
     async def _silent_managers(self) -> set[NodeID]:

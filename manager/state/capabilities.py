@@ -1,4 +1,7 @@
-"""Tells whether a node has a capability. Only this module infers that for 0.1 to 0.3. Pure."""
+"""Tells whether a node has a capability. Pure.
+
+COMPAT(peer 0.3): Only this module infers that for 0.1 to 0.3, which report none.
+"""
 
 from manager.state.view import View
 from shoal.model.capabilities import Capability, reported_capabilities
@@ -29,16 +32,16 @@ def managers_have(view: View, capability: Capability) -> bool:
 
 
 def capabilities_of_version(version: str) -> frozenset[Capability]:
-    """Return the capabilities of a node that reports only its version.
-
-    That is more exact than its records: a manager of 0.2 does not maintain those of 0.3.
-    """
+    """Return the capabilities of a node that reports only its version."""
+    # COMPAT(peer 0.3): Nodes before 0.4 report no capabilities. The version is more exact than
+    # their records: a manager of 0.2 does not maintain those of 0.3.
     releases = {"0.1.": (), "0.2.": ("0.2",)}.get(version[:4], ("0.2", "0.3"))
     return frozenset(capability for capability in Capability if capability.since in releases)
 
 
 def nodes_without_image_sharing(view: View) -> list[Node]:
     """Return the live nodes that can pull images only from registries."""
+    # COMPAT(peer 0.1): Only nodes of 0.1 are among them.
     return [
         node
         for node in view.nodes()

@@ -57,8 +57,8 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 class RoutesRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """The subnets that a node's host has routes to, and its agent's capabilities.
 
-    They are stored under a separate key, because an older manager would drop these unknown
-    fields from the node's description.
+    COMPAT(peer 0.1): They are stored under a separate key, because a manager of 0.1 would drop
+    these unknown fields from the node's description.
     """
 
     routes: tuple[str, ...] = ()

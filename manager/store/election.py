@@ -44,13 +44,14 @@ _STABLE_SECONDS = 60.0
 class Candidate(Struct, frozen=True):
     """The leader key's value: a manager's node ID and gRPC address.
 
-    Managers before 0.3 do not set `runs_rollouts`, and those before 0.4 not `runs_shutdowns`.
     `is_alone`: the leader has the long lease of etcd's only voter.
     """
 
     id: str
     address: str
+    # COMPAT(peer 0.2): Managers before 0.3 do not set it.
     runs_rollouts: bool = False
+    # COMPAT(peer 0.3): Managers before 0.4 do not set it.
     runs_shutdowns: bool = False
     is_alone: bool = False
 
@@ -114,10 +115,9 @@ class Election:
         return self._leader
 
     def expect_voter(self) -> bool:
-        """Give up the only voter's long lease for a while. Return whether that has happened.
-
-        A new voter of 0.4 or earlier would wait for the end of that lease if the leader hung.
-        """
+        """Give up the only voter's long lease for a while. Return whether that has happened."""
+        # COMPAT(peer 0.4): A new voter of 0.4 or earlier would wait for the end of that lease
+        # if the leader hung.
         self._voter_expected_until = monotonic() + _JOIN_SECONDS
         return self._leader is None or not self._leader.candidate.is_alone
 

@@ -108,6 +108,7 @@ class Memory(Tables):
         ] = {}
         self._epoch = 0
         self._leader: NodeID | None = None
+        # COMPAT(peer 0.2): True under a leader before 0.3.
         self.has_old_leader = False
         """Whether the leader is of a version that ignores stored rollouts."""
         self.leader_runs_shutdowns = False

@@ -196,7 +196,8 @@ def _check_no_upgrade(view: View, volume: str, *, is_written: bool) -> None:
 
 
 def _check_plain(view: View, volumes: tuple[str, ...], source: Node) -> None:
-    """Refuse to copy the files of a replicated volume, as a command before 0.3 would."""
+    """Refuse to copy the files of a replicated volume."""
+    # COMPAT(peer 0.2): A command before 0.3 asks for that.
     for name in volumes:
         volume = view.keyed(ReplicatedVolume, name)
         if volume is not None and source.id in volume.record.copies:

@@ -78,8 +78,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
         restart_condition: for counting restarts, and for whether a task that has lost its
-            conmon is stopped. Earlier managers send none.
-        routed_ports: only until the task runs; earlier managers send none.
+            conmon is stopped.
+        routed_ports: only until the task runs.
         is_last: the task is stopping, and is its service's last one to receive requests.
         namespace_owners: for a sidecar, the tasks whose namespaces it joins, by service name.
         is_spared: it keeps running when it is unhealthy, and its status says so.
@@ -107,7 +107,9 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     host_network: bool = False
     run_options: Mapping[str, str] = field(default_factory=dict)
     routed: bool = False
+    # COMPAT(peer 0.1): Managers of 0.1 send none.
     restart_condition: str = ""
+    # COMPAT(peer 0.2): Managers before 0.3 send none.
     routed_ports: RoutedPorts | None = None
     is_last: bool = False
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
@@ -291,11 +293,12 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class ManagerAddress(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A manager that this node may connect to, and its gRPC address `host:port`.
 
-    `hostname` names it while there is no quorum; managers before 0.4 do not send it.
+    `hostname` names it while there is no quorum.
     """
 
     node_id: NodeID
     address: str
+    # COMPAT(peer 0.3): Managers before 0.4 do not send it.
     hostname: str = ""
 
 
@@ -334,7 +337,10 @@ class OutdatedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """This node's claimed, outdated and replicated volumes. Earlier managers send none."""
+    """This node's claimed, outdated and replicated volumes.
+
+    COMPAT(peer 0.2): Managers before 0.3 send none.
+    """
 
     claimed: tuple[ClaimedVolume, ...] = ()
     outdated: tuple[OutdatedVolume, ...] = ()

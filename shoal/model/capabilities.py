@@ -3,7 +3,7 @@
 The report is a plugin entry of the node's description. Managers of every version store that
 unchanged, so it is also correct behind an older manager and after a downgrade.
 
-Only a manager of 0.1 shows the entry in `docker node inspect`.
+COMPAT(peer 0.1): Only a manager of 0.1 shows the entry in `docker node inspect`.
 """
 
 from enum import Enum
@@ -14,7 +14,10 @@ from shoal.model.objects import Node
 
 
 class Capability(Enum):
-    """A feature, with its first release and its name in messages. Never rename a member."""
+    """A feature, with its first release and its name in messages. Never rename a member.
+
+    COMPAT(peer 0.5): Each member stands for the nodes before its first release.
+    """
 
     IMAGE_SHARING = "0.2", "sharing images"
     INGRESS = "0.2", "the ingress"

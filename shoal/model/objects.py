@@ -70,7 +70,8 @@ class Cluster(Object, frozen=True, kw_only=True, gc=False):
     default_addr_pool: tuple[str, ...] = ("10.0.0.0/8",)
     subnet_size: int = 24
     data_path_port: int = 4789
-    node_pool: str = "10.128.0.0/9"  # nodes' subnets come from it; old records lack it
+    # COMPAT(stored 0.1): Old records lack it.
+    node_pool: str = "10.128.0.0/9"  # nodes' subnets come from it.
     trust: str = ""
     next_root: str = ""
     rotation: RotationStep = RotationStep.NONE

@@ -1,6 +1,8 @@
-"""Gives a code to the errors of Shoal 0.1 to 0.4 and of Docker, which send none. Pure.
+"""Gives a code to errors that come without one, such as Docker's. Pure.
 
 The patterns describe released programs, so they stay when a message is reworded.
+
+COMPAT(peer 0.4): Shoal 0.1 to 0.4 sends no codes.
 """
 
 import re
@@ -29,5 +31,6 @@ def released_code(message: str) -> str:
 
 
 def is_version_too_far(refusal: str) -> bool:
-    """Whether `shoal upgrade check` of 0.2 or 0.3 refuses for the distance of versions."""
+    """Whether `shoal upgrade check` refuses for the distance of versions."""
+    # COMPAT(peer 0.3): The refusals of 0.2 and 0.3 have no code.
     return "is too far from" in refusal

@@ -11,6 +11,7 @@ from shoal.model.objects import KeyedObject
 STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
+# COMPAT(peer 0.1): 0.1 reports no version.
 FIRST_VERSION = "0.1.0"
 """The version assumed for a manager that reports none."""
 
@@ -46,8 +47,8 @@ class Format(Struct, frozen=True):
 class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The format to which the cluster was upgraded; absent before the first format upgrade.
 
-    Managers of 0.1 ignore formats, so this record stops them on purpose: they parse it as a
-    `Cluster`, fail at `rotation`, and log that field's value.
+    COMPAT(peer 0.1): Managers of 0.1 ignore formats, so this record stops them on purpose: they
+    parse it as a `Cluster`, fail at `rotation`, and log that field's value.
     """
 
     table = "format"
@@ -107,7 +108,8 @@ def _oldest_series(release: Release) -> tuple[int, int]:
     if release.oldest:
         return series(release.oldest)
     major, minor = series(release.version)
-    if (major, minor) <= (0, 4):  # 0.4 declares this, and the others declare nothing
+    # COMPAT(peer 0.4): 0.4 declares this, and the earlier ones declare nothing.
+    if (major, minor) <= (0, 4):
         return series(FIRST_VERSION)
     return major, max(minor - 1, 0)
 
@@ -124,19 +126,20 @@ def work_together(one: Release, other: Release) -> bool:
 
 def accepts_only_neighbors(version: str) -> bool:
     """Whether a version's own check refuses all that is over one minor version away."""
+    # COMPAT(peer 0.3): 0.2 and 0.3 have this fixed rule.
     return re.match(r"0\.[23]\b", version) is not None
 
 
 def compatible_version(release: Release) -> str:
     """Return a release's version as 0.2 and 0.3 are told it. They read only the first numbers.
 
-    Their fixed rule then accepts the release exactly if it works with them.
-
     >>> compatible_version(Release("0.5.0", oldest="0.1.0"))
     '0.3-compatible 0.5.0'
     >>> compatible_version(Release("0.9.0", oldest="0.4.0"))
     '0.9.0'
     """
+    # COMPAT(peer 0.3): The fixed rule of 0.2 and 0.3 then accepts the release exactly if it
+    # works with them.
     major, minor = max(_oldest_series(release), (0, 2))
     if (major, minor) > (0, 3) or series(release.version) <= (major, minor + 1):
         return release.version
@@ -145,6 +148,7 @@ def compatible_version(release: Release) -> str:
 
 def downgrade_steps(present: str, wanted: str) -> list[str]:
     """Return the versions that a host must run, in this order, before `wanted` starts there."""
+    # COMPAT(peer 0.3): 0.2 and 0.3 start only after a neighboring version.
     major, minor = series(wanted)
     if not accepts_only_neighbors(wanted) or series(present) <= (major, minor + 1):
         return []
@@ -184,6 +188,7 @@ def check_peer(present: Release, wanted: Release, peer: str, peer_version: str) 
 
 def check_has_mesh(version: str) -> None:
     """Raise FailedPrecondition if a version cannot run a host of a WireGuard mesh."""
+    # COMPAT(peer 0.2): Versions before 0.3 have no mesh.
     if series(version) < (0, 3):
         raise FailedPrecondition(
             f"this host reaches its cluster through a WireGuard mesh, which Shoal {version}"

@@ -152,7 +152,7 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
         email: the address for certificates that it was given.
         ingress: progress lines and notes on the ingress, and `answers` those on the probes.
         domains: those that the ingress serves; followers wait for their certificates.
-        is_done: the rollout's result includes the check. A leader before 0.4 makes none.
+        is_done: the rollout's result includes the check.
     """
 
     table = "rollout-check"
@@ -164,6 +164,7 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     ingress: tuple[Progress | str, ...] = ()
     domains: tuple[str, ...] = ()
     answers: tuple[Progress | str, ...] = ()
+    # COMPAT(peer 0.3): A leader before 0.4 makes no check.
     is_done: bool = False
 
 

@@ -46,13 +46,14 @@ class NodeMachine(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         report: None after a downgrade.
-        session: the session that reported a shutdown. Managers before 0.4 open sessions without
-            writing this record, and its report must not count for those.
+        session: the session that reported a shutdown.
     """
 
     table = "node-machines"
 
     report: MachineReport | None = None
+    # COMPAT(peer 0.3): Managers before 0.4 open sessions without writing this record, and its
+    # report must not count for those.
     session: str = ""
 
 

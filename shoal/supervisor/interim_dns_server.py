@@ -5,10 +5,12 @@ host, and an upgrade may replace the program's files. It ends
 
 - when its socket file is removed or replaced,
 - `ALONE_SECONDS` after the last supervisor has gone, or
-- when a supervisor runs that has not connected: one before 0.6, whose agent needs the ports.
+- when a supervisor runs that has not connected.
 
 A supervisor that connects gets the sockets. It may be of another release, so the messages never
 change: each has names, separated by spaces, with their descriptors, and the last has none.
+
+COMPAT(peer 0.5): A supervisor before 0.6 does not connect, and its agent needs the ports.
 """
 
 import asyncio

@@ -36,7 +36,8 @@ def _passed_descriptors() -> dict[str, int]:
 
 
 def _close_leaked_sockets(first: int) -> None:
-    """Before 0.6, a re-exec left containers' DNS sockets open, and so their ports taken."""
+    # COMPAT(peer 0.5): Before 0.6, a re-exec left containers' DNS sockets open, and so their
+    # ports taken.
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         with contextlib.suppress(OSError):  # the listing's own descriptor is closed
             is_socket = stat.S_ISSOCK(os.fstat(descriptor).st_mode)

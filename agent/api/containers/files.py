@@ -79,7 +79,8 @@ class ArchiveHandlers:
                 shown_name=call.parts["id"],
             )
         self._engine.lifecycle.publish(container, "extract-to-dir")
-        # Older nodes ignore the flag, so the client needs a confirmation.
+        # COMPAT(peer 0.5): Nodes before 0.6 ignore the flag, so the client needs a
+        # confirmation.
         return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)
 
     @handles(docker_routes.CONTAINER_CHANGES)

@@ -4,8 +4,10 @@ A dump creates each extension in the image's default version, but the rows that 
 keeps about itself fit only the version that wrote them. A dump also grants rights on functions
 that an event trigger has added to an extension, as in Supabase, but does not create them.
 
-So a dump begins with one line of JSON for each extension of each database. To `psql` and to
-earlier versions of Shoal, these lines are comments.
+So a dump begins with one line of JSON for each extension of each database. To `psql`, these
+lines are comments.
+
+COMPAT(peer 0.5): Versions before 0.6 take them for comments too.
 """
 
 # A function counts as added if it lies outside of the extension's schemas.

@@ -77,7 +77,8 @@ async def save_dump(
 
 
 async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
-    """Read a snapshot's tags, of which a manager of an earlier version passes on only some."""
+    """Read a snapshot's tags."""
+    # COMPAT(peer 0.3): A manager before 0.4 passes on only some of them.
     # Not `restic cat snapshot`: in 0.19, it garbles each `%` of the tags.
     found = await restic.snapshots(snapshot)
     if not found:

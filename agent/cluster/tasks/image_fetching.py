@@ -259,7 +259,8 @@ class NodeImages:
         request = images_pb2.FindLastCopiesRequest(digests=digests)
         try:
             reply = await self._ask(lambda stub: stub.FindLastCopies, request)
-        except (PermissionDenied, Unimplemented) as error:  # the manager has an earlier version
+        except (PermissionDenied, Unimplemented) as error:
+            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info("cannot query managers for last copies", reason=str(error))
             return {}
         return {copy.digest: tuple(copy.services) for copy in reply.copies}
@@ -272,6 +273,7 @@ class NodeImages:
     async def needed_pulls(self, names: Collection[str]) -> set[str]:
         request = images_pb2.FindNeededRequest(digests=names)
         reply = await self._ask(lambda stub: stub.FindNeeded, request)
+        # COMPAT(peer 0.5): A manager before 0.6 overlooks tags, so all count as needed.
         return set(reply.digests if reply.knows_tags else names)
 
     def cluster_id(self) -> str:
@@ -280,6 +282,7 @@ class NodeImages:
     async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
         request = images_pb2.FindNeededRequest(digests=digests)
         reply = await self._ask(lambda stub: stub.FindNeeded, request)
+        # COMPAT(peer 0.2): A manager of 0.2 overlooks the images that volumes are seeded from.
         if not reply.knows_seeds:
             raise Unimplemented("the manager's version does not support uploaded files")
         return {digest: digest not in reply.seeded for digest in reply.digests}
@@ -299,7 +302,8 @@ class NodeImages:
             return (await self._ask(lambda stub: stub.CheckSharing, request)).by_all
         except Unavailable:  # the client cannot change a service now either
             return True
-        except ClusterError as error:  # a manager of an earlier version does not know the call
+        except ClusterError as error:
+            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info("cannot query managers for image sharing support", reason=str(error))
             return False
 
@@ -392,7 +396,8 @@ class NodeImages:
             return _Holders(hint=f"; {error}{_ON_A_MANAGER}")
         except FailedPrecondition as error:
             return _Holders(hint=f"; {error}", is_incomplete=True)
-        except ClusterError as error:  # a manager of an earlier version does not know the call
+        except ClusterError as error:
+            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info(
                 "cannot query managers for image locations", image=name, reason=str(error)
             )
@@ -420,7 +425,8 @@ class NodeImages:
         request = images_pb2.FindLayersRequest(digests=digests, since=since)
         try:
             sources = (await self._ask(lambda stub: stub.FindLayers, request)).sources
-        except ClusterError as error:  # a manager of an earlier version does not know the call
+        except ClusterError as error:
+            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info("cannot query managers for layer locations", reason=str(error))
             return {}
         reachable = await self._reachable.among(sorted({source.address for source in sources}))

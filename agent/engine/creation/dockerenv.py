@@ -56,7 +56,9 @@ class DockerenvChoice:
             if container.damage:
                 continue
             if not container.record.has_dockerenv and _has_init_layer(container):
-                container.change(has_dockerenv=True)  # an earlier release drops the field
+                # COMPAT(stored 0.5): An agent before 0.6 drops the field when it rewrites the
+                # record.
+                container.change(has_dockerenv=True)
             record = container.record
             user = _user(record.config.labels, is_task=bool(record.owner))
             written = self._data_paths(mount for mount in record.mounts if mount.rw)

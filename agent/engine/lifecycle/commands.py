@@ -74,7 +74,9 @@ class Lifecycle(TaskOwner):
         self._events = events
         self._clock = clock
         self._shutting_down = False
-        self._signalled_earlier: set[str] = set()  # by an agent before 0.5, which kept no time
+        # COMPAT(stored 0.4): The containers that an agent before 0.5 has signalled; it kept no
+        # time.
+        self._signalled_earlier: set[str] = set()
 
     # -- commands of users -------------------------------------------------------------------
 

@@ -49,9 +49,9 @@ def is_readable(host: HostConfig) -> bool:
 def rotation(host: HostConfig) -> Rotation | None:
     """Return log rotation by `max-size`, `max-file` and `compress`, or None for no limit.
 
-    Unlike in Docker's `local` driver, compression is off by default, because older agents
-    cannot read compressed logs.
+    Unlike in Docker's `local` driver, compression is off by default.
     """
+    # COMPAT(peer 0.1): An agent of 0.1 cannot read compressed logs.
     driver, options = host.log_config.type, host.log_config.config
     prefix = "cache-" if driver in FORWARDING_DRIVERS or is_log_plugin(driver) else ""
     size, files = _ROTATED_DEFAULTS if prefix or driver == "local" else _UNROTATED_DEFAULTS

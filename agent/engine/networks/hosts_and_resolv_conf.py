@@ -60,7 +60,8 @@ def _write(file: Path, text: str) -> None:
 
 
 def _last_digest(file: Path) -> str:
-    """Return the digest of the last written text; "" if an old agent wrote the file."""
+    """Return the digest of the last written text; "" if there is none."""
+    # COMPAT(stored 0.1): An agent of 0.1 wrote the file without a digest.
     digest_file = _digest_file(file)
     return digest_file.read_text() if digest_file.exists() else ""
 

@@ -76,10 +76,9 @@ async def when_shares_are_mounted(
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:
-    """Wait for older tasks to stop using anonymous volumes this task inherited.
-
-    Only needed with a leader too old to enforce this itself.
-    """
+    """Wait for older tasks to stop using anonymous volumes this task inherited."""
+    # COMPAT(peer 0.2): Only needed under a leader before 0.3, which does not enforce this
+    # itself.
     names = set(_anonymous(engine, container).values())
     for other in list(engine.registry) if names else ():
         shared = names.intersection(_anonymous(engine, other).values())

@@ -31,7 +31,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         tags: full references with a tag.
         digests: full references with a digest.
         origins: the origin of each tag and manifest.
-        guessed_tags: tags whose origin was not recorded by an earlier version.
+        guessed_tags: tags whose origin was inferred.
         parent: id of the parent image, if it was built locally.
         stages: ids of the images of other build stages that it used.
         built_at: when a local build step last produced it, RFC 3339.
@@ -43,8 +43,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         is_recovered: it was found in the blobs after its record was lost, and has not been
             named or added since. Automatic cleanup keeps it.
         owner: the ID of the cluster that pulled it for an app, and deletes it when nothing
-            needs it. It is `USER` once a user has pulled, loaded, built, tagged or pushed it,
-            and after a version before 0.6 has written the catalog.
+            needs it. It is `USER` once a user has pulled, loaded, built, tagged or pushed it.
     """
 
     id: str
@@ -54,6 +53,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     origins: dict[str, Origin] = {}
+    # COMPAT(stored 0.1): 0.1 recorded no origins.
     guessed_tags: tuple[str, ...] = ()
     parent: str = ""
     stages: tuple[str, ...] = ()
@@ -64,6 +64,8 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     by_app: str = ""
     doomed: bool = False
     is_recovered: bool = False
+    # COMPAT(stored 0.5): The default applies after a version before 0.6 has written the
+    # catalog.
     owner: str = USER
 
     @property
@@ -252,7 +254,8 @@ def owner_after(former: ImageRecord | None, owner: str | None) -> str:
 
 
 def with_inferred_origins(record: ImageRecord) -> ImageRecord:
-    """Infer origins for an older version's record from its digest references."""
+    """Infer origins for a record from its digest references."""
+    # COMPAT(stored 0.1): The records of 0.1 have no origins.
     if record.origins:
         return record
     repositories = {name.partition("@")[0] for name in record.digests}

@@ -37,7 +37,10 @@ class CatalogFile:
     """The file `catalog.json`, which is always replaced as a whole, and its spare copy.
 
     Blobs do not tell their names, so only the copy can bring those back. It begins with its
-    digest, which `catalog.json` cannot have, because earlier versions write that file too.
+    digest.
+
+    COMPAT(peer 0.4): Versions before 0.5 write `catalog.json` too, so that file cannot have
+    one.
     """
 
     def __init__(self, path: Path, files: StateFiles) -> None:

@@ -271,7 +271,9 @@ class ImageContent:
 
     def _blobs_of(self, manifest: str) -> tuple[str, ...]:
         if manifest not in self._layer_blobs:
-            with suppress(LostBlob):  # also, older versions keep only one manifest of an image
+            # COMPAT(stored 0.1): Not only damage loses a blob: 0.1 kept only one manifest of an
+            # image.
+            with suppress(LostBlob):
                 self._remember(manifest, self.manifest(manifest))
         return self._layer_blobs.get(manifest, ())
 

@@ -108,8 +108,9 @@ def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
 def _app_of(service: NetworkService | None) -> str:
     """Return a service's app; if unset, infer it from the name `APP_ALIAS`.
 
-    Managers send the app only for `shoal deploy`, and only since 0.3.
+    Managers send the app only for `shoal deploy`.
     """
+    # COMPAT(peer 0.2): Managers before 0.3 never send the app.
     if service is None:
         return ""
     if service.app:

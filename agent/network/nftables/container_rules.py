@@ -50,11 +50,12 @@ class _Table(msgspec.Struct):
     """The table's contents, as read or as last written.
 
     Attributes:
-        is_complete: False if an agent before 0.4 wrote it, without DNS redirect and sources.
+        is_complete: False if it lacks the DNS redirect and sources.
     """
 
     vips: dict[str, VipState]
     picks: set[PickChain]
+    # COMPAT(stored 0.3): An agent before 0.4 wrote the table without them.
     is_complete: bool = True
     sources: Sources = {}
 
@@ -276,7 +277,8 @@ class ContainerRules:
 
 
 def _newer_rules() -> list[tuple[str, list[bytes]]]:
-    """Return the rules that the table of an agent before 0.4 lacks, each with its chain."""
+    """Return the rules for DNS redirect and sources, each with its chain."""
+    # COMPAT(stored 0.3): The table of an agent before 0.4 lacks these rules.
     dns_chains = resolver_rules.supported_chains()
     return [
         *((dns.name, list(rule)) for dns in dns_chains for rule in dns.rules),

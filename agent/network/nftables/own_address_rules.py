@@ -9,8 +9,10 @@ The virtual IP never leaves the container, so no other host needs to know where 
                      oifname eth0 iif != 0 snat to TASK }
 
 The last rule is for a container that routes, such as a VPN server: its own `masquerade` would
-choose the virtual IP. The table is separate from that of `vip_rules`, so that an agent before
-0.4 leaves it in place. `container_rules` sends the messages.
+choose the virtual IP. `container_rules` sends the messages.
+
+COMPAT(peer 0.3): The table is separate from that of `vip_rules`, so that an agent before 0.4
+leaves it in place.
 """
 
 from collections.abc import Iterator, Sequence

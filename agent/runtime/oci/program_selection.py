@@ -34,9 +34,10 @@ class Programs:
     def owner(self, container: str) -> OciProgram | None:
         """Return the OCI runtime that created the container, or None if unknown.
 
-        If both have state, the newer wins: earlier agent versions know only runc, and leave
-        crun's state behind when they stop its containers.
+        If both have state, the newer wins.
         """
+        # COMPAT(stored 0.1): Agents of 0.1 know only runc, and leave crun's state behind when
+        # they stop its containers.
         last_started = {
             program.last_started(container): program for program in self._all.values()
         }

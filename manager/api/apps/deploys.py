@@ -301,8 +301,9 @@ async def roll_out(
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.
 
-    If given, `verify` sends the verdict, after the check that an older leader leaves out.
+    If given, `verify` sends the verdict, after checking that the app responds.
     """
+    # COMPAT(peer 0.3): A leader before 0.4 leaves that check out.
     stream = await call.stream("application/json")
 
     async def send(event: DeployEvent) -> None:

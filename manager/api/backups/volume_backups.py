@@ -54,7 +54,8 @@ class VolumeBackupHandlers:
         return call.json(replace(backup_status(view, now, app), definitions=tuple(definitions)))
 
     def _stores_definitions(self) -> bool:
-        """Whether the leader does; a client would wait for an older one forever."""
+        """Whether the leader does."""
+        # COMPAT(peer 0.3): A client would wait forever for a leader before 0.4.
         leader = self._backend.leader()
         node = self._memory.node(leader) if leader and leader != self._operations.me else None
         return node is None or has_capability(self._memory, node, Capability.APP_DEFINITIONS)

@@ -52,7 +52,10 @@ class _Connection(EngineJSON, frozen=True, kw_only=True):
 
 
 class RequestLimits:
-    """Checks deployers' requests, inspecting objects via the API to cover older nodes."""
+    """Checks deployers' requests.
+
+    COMPAT(peer 0.1): Objects are inspected through the API, which also covers nodes of 0.1.
+    """
 
     def __init__(self, upstream: Client, hosts: HostResources, store: StoreLimits) -> None:
         self._store = store

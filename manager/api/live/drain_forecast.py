@@ -46,8 +46,9 @@ def _staying(drained: Simulation, node: Node) -> tuple[str, ...]:
     """Return the waiting services that would start if written anonymous volumes did not pin.
 
     This continues the simulation.
-    Such services moved before 0.5, so `shoal node drain --wait` does not fail for them.
     """
+    # COMPAT(input 0.4): Such services moved before 0.5, so `shoal node drain --wait` does not
+    # fail for them.
     view = drained.view
     pinning = {name for s in view.services() for name in pinning_paths(view, s).values()}
     claims = [

@@ -198,7 +198,8 @@ class _ClusterSearch:
             try:
                 await self._read_once(node.id)
                 if node.id in self._awaited and self._reached.get(node.id) != reached:
-                    continue  # an agent before 0.4 sends one page of the whole
+                    # COMPAT(peer 0.3): An agent before 0.4 sends one page of the whole.
+                    continue
             except ClusterError as error:
                 failure = error
             is_first, is_refused = (

@@ -36,6 +36,7 @@ def kept_spec(view: View, service: Service, version: str) -> ServiceSpec:
 
 def _kept_specs(view: View, service: Service) -> dict[int, ServiceSpec]:
     specs = {version.number: version.spec for version in view.versions_of_service(service.id)}
-    if service.previous_spec is not None:  # a leader of an older release may have reaped it
+    # COMPAT(stored 0.1): A leader of 0.1 may have reaped the previous spec.
+    if service.previous_spec is not None:
         specs.setdefault(service.previous_spec_version, service.previous_spec)
     return dict(sorted(specs.items()))

@@ -37,8 +37,8 @@ class Reach(Struct, frozen=True, kw_only=True):
         own: they have a variable of this name with a value of their own, or list the secret
             themselves.
         in_labels: they have it in a label.
-        flat: they may have entries that an old client built from it; with those that contain
-            its old value.
+        flat: they may have entries that a client built from it; with those that contain its old
+            value.
         secrets: the keys of the secrets that it fills.
     """
 
@@ -47,6 +47,7 @@ class Reach(Struct, frozen=True, kw_only=True):
     at_deploy: list[str] = []
     own: list[str] = []
     in_labels: list[str] = []
+    # COMPAT(stored 0.2): A client before 0.3 built them.
     flat: dict[str, list[str]] = {}
     secrets: list[str] = []
 

@@ -196,6 +196,8 @@ class AppRemover:
         A stop, unlike a deletion, leaves the order stored for a repeated request.
         """
         view = self._memory
+        # COMPAT(peer 0.2): Managers before 0.3 cannot stop an app, so its services are deleted
+        # in any order.
         if self._is_review or not managers_have(view, Capability.APP_STOP):
             return []
         waits = dependencies(view, self._app)

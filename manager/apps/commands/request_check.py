@@ -1,6 +1,8 @@
 """Checks within a request that an app responds, if no stored rollout has done so.
 
-That is the case under a leader before 0.4, for `/verify`, and for a domain that is added again.
+That is the case for `/verify`, and for a domain that is added again.
+
+COMPAT(peer 0.3): A leader before 0.4 makes no such check.
 """
 
 from collections.abc import Collection

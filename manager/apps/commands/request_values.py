@@ -57,6 +57,7 @@ async def check_stored_values(
     notices = await asyncio.to_thread(
         lambda: [*_label_notices(_source(request), specs, running, values)]
     )
+    # COMPAT(peer 0.2): A client before 0.3 sends no variables.
     if request.variables == ProjectVariables():
         check_keeps_stored_values(request.written, running.values(), values)
         notices.append(_OLD_CLIENT)

@@ -1,8 +1,10 @@
 """Gives a service's secrets, configs and bound files their owners and modes. Pure.
 
 The label `FILE_MODES` has what each mount got from its file, so a client that knows less about
-the file changes nothing. A deployed mount that the label lacks is from a release before 0.6,
-and keeps its form.
+the file changes nothing.
+
+COMPAT(stored 0.5): A deployed mount that the label lacks is from a release before 0.6, and
+keeps its form.
 """
 
 import posixpath
@@ -47,12 +49,12 @@ class _Mount(NamedTuple):
 
     Attributes:
         earlier: its form in the stored spec's label.
-        is_old: a release before 0.6 has deployed it.
     """
 
     file: MountedFile
     local: LocalMode | None
     earlier: _Form | None
+    # COMPAT(stored 0.5): A release before 0.6 has deployed the mount.
     is_old: bool
 
     @property
@@ -137,6 +139,7 @@ def _how_to_set(file: MountedFile) -> str:
 
 
 def _old_mount_notice(mount: _Mount, content: bytes) -> str:
+    # COMPAT(stored 0.5): A mount from before 0.6 keeps its owner and mode.
     file, wanted = mount.file, mount.wanted
     present = file.reference(0, 0, file.default_mode)
     if wanted != present and not wanted.mode & stat.S_IROTH:

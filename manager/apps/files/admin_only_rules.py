@@ -128,7 +128,8 @@ class Withholding:
             return Names(), Names()
         stored = recorded(view, self._app)
         before = await self._survey(view, stored)
-        # Managers before 0.5, the updater and a volume's node do not write the record.
+        # COMPAT(stored 0.4): Managers before 0.5 did not write the record. Nor do the updater
+        # and a volume's node.
         names = ((stored - before.returned) | before.private) & before.existing
         after = await self._survey(draft, names) if changes else before
         names = (names | after.private) & after.existing

@@ -1,6 +1,9 @@
-"""Projects of a client before 0.3, which sends `.env` and `env_file` only interpolated. Pure.
+"""Projects that have `.env` and `env_file` only interpolated. Pure.
 
 A stored variable cannot reach the entries that those files build from it.
+
+COMPAT(peer 0.2): A client before 0.3 sends such projects.
+COMPAT(stored 0.2): Such a project stays stored until the next deploy.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,8 +21,9 @@ def stale_entries(source: ServiceSource, uses: Uses, name: str, value: str) -> l
     """Return a service's entries of `.env` and `env_file` that contain a variable's old value.
 
     None if no entry can be built from it; empty if the old value is unknown or too short.
-    A project that 0.3 has stored looks flat too, if it has no built entry and no stored value.
     """
+    # COMPAT(stored 0.3): A project that 0.3 has stored looks flat too, if it has no built entry
+    # and no stored value.
     if (
         written := source.project.written
     ) is None or source.project.variables != ProjectVariables():

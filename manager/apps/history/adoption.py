@@ -1,6 +1,9 @@
-"""Guesses the ledger's entries for versions that a manager before 0.4 has written. Pure.
+"""Guesses the ledger's entries for versions that have none. Pure.
 
 Only this module and `journal_adoption` guess. The result is stored with the app's next change.
+
+COMPAT(stored 0.3): Managers before 0.4 write versions without entries.
+COMPAT(peer 0.3): Such a manager may still add versions in a mixed cluster.
 """
 
 from collections import Counter
@@ -149,12 +152,14 @@ def most_similar(history: History, spec: ServiceSpec) -> AppVersion | None:
 
 
 def nearest_sources(recorded: Collection[int], number: int) -> list[int]:
-    """Return the versions whose sources stand in for those of one before 0.3, best first."""
+    """Return the versions whose sources stand in for missing ones, best first."""
+    # COMPAT(stored 0.2): Versions before 0.3 have no sources.
     earlier = sorted((other for other in recorded if other <= number), reverse=True)
     return earlier or sorted(recorded)[:1]
 
 
 def last_changed_service(history: History, version: AppVersion) -> str:
-    """Return the service whose files were probably the app's in a version before 0.4."""
+    """Return the service whose files were probably the app's in a version."""
+    # COMPAT(stored 0.3): A version from before 0.4 does not name it.
     release = history.release(version)
     return max(release, key=release.__getitem__, default="")

@@ -168,7 +168,8 @@ class History(Struct, frozen=True, kw_only=True):
             return version.state is VersionState.DEPLOYED
 
         def is_hotfix(version: AppVersion) -> bool:
-            # Before 0.4, which added `values`, a failed deploy's remains became a client's.
+            # COMPAT(stored 0.3): Before 0.4, which added `values`, a failed deploy's remains
+            # became a client's.
             is_of_client = version.source == ENGINE_API and bool(self.facts(version).values)
             return is_of_client or version.source in (EDIT, *UPDATES) or bool(version.restores)
 

@@ -49,8 +49,9 @@ class SourceHistory:
         self._records = {kept.number: kept for kept in view.all_keyed(VersionSources, app)}
         self._opened: dict[int, Sources] = {}
         own = [n for n, version in self._versions.items() if version.source != ENGINE_API]
+        # COMPAT(stored 0.2): The last deploy, if a manager before 0.3 made it; it only has the
+        # app's files.
         self._unrecorded = own[-1] if own and own[-1] not in self._records else 0
-        """The last deploy, if a manager before 0.3 made it; it only has the app's files."""
 
     def running(self) -> dict[str, ServiceSource]:
         return {name: self.of(spec) for name, spec in self.history.live.items()}
@@ -69,7 +70,8 @@ class SourceHistory:
     def files(self) -> WrittenProject | None:
         """Return the app's Compose files: those of the running version, or else the newest."""
         if kept := read_files(self._view, self._sealer, app_owner(self._app)):
-            return kept  # a manager before 0.4 may have written them last
+            # COMPAT(stored 0.3): A manager before 0.4 may have written the app's files last.
+            return kept
         version = self.history.current or self.history.numbered(self.history.last_number)
         return self.files_of(version) if version is not None else None
 
@@ -126,7 +128,8 @@ class SourceHistory:
         for facts in self.history.ledger.versions.values():
             needed.update(facts.sources)
         gone = sorted(self._records.keys() - needed)
-        # Older managers take the last one for the versions of the Engine API that follow it.
+        # COMPAT(peer 0.3): Managers before 0.4 take the last one for the versions of the Engine
+        # API that follow it.
         return changes + [Delete(self._records[old]) for old in gone[:-1]]
 
     def _storing(self, number: int, sources: Sources, now: datetime) -> tuple[Change, ...]:

@@ -1,4 +1,7 @@
-"""The Compose files of single services, and those of apps for managers before 0.4."""
+"""The Compose files of single services, and those of apps.
+
+COMPAT(peer 0.3): Managers before 0.4 read only the files of an app.
+"""
 
 from datetime import datetime
 
@@ -34,7 +37,8 @@ def file_changes(
 def copy_for_old_managers(
     view: View, sealer: Sealer, app: str, project: WrittenProject | None, now: datetime
 ) -> tuple[Change, ...]:
-    """Keep an app's files where managers before 0.4 read them, until the last one is gone."""
+    # COMPAT(peer 0.3): Keep an app's files where managers before 0.4 read them, until the last
+    # one is gone.
     if managers_have(view, Capability.VERSION_FILES):
         project = None
     return file_changes(view, sealer, app_owner(app), project, now)

@@ -16,9 +16,9 @@ from shoal.model.objects import EPOCH
 def note_of(view: View, version: AppVersion) -> VersionNote | None:
     """Return the version's note, unless it is of an earlier version with the same number.
 
-    A 0.2 manager leaves the notes behind when it removes an app. A version of the Engine API
-    has no fixed time until it is stored.
+    A version of the Engine API has no fixed time until it is stored.
     """
+    # COMPAT(stored 0.2): A 0.2 manager leaves the notes behind when it removes an app.
     note = view.keyed(VersionNote, f"{version.app}/{version.number}")
     if note is None or note.source != version.source:
         return None

@@ -100,7 +100,8 @@ def _with_file_modes(
 
 
 def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:
-    """Derive the project's origin from its Compose files, for Shoal 0.2 data."""
+    """Derive the project's origin from its Compose files."""
+    # COMPAT(stored 0.2): 0.2 stored no origin.
     return ProjectOrigin(directory=written.directory) if written is not None else None
 
 

@@ -38,8 +38,9 @@ from shoal.model.errors import Conflict
 from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 
+# COMPAT(peer 0.2): After this time, the unfinished deploy of a manager before 0.3 is taken to
+# have lost its client.
 _OLD_DEPLOY_PATIENCE = timedelta(minutes=10)
-"""After this time, an older manager's unfinished deploy is taken to have lost its client."""
 
 
 def next_state(state: AppState, intent: Intent) -> AppState:
@@ -143,7 +144,7 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
 
 
 def _check_no_old_deploy(view: View, history: History, last: AppVersion, now: datetime) -> None:
-    """A manager before 0.3 deploys without a stored rollout."""
+    # COMPAT(peer 0.2): A manager before 0.3 deploys without a stored rollout.
     rollout = view.keyed(AppRollout, history.app)
     if (
         (rollout is None or rollout.app_version != last.number)

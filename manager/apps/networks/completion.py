@@ -1,7 +1,7 @@
 """Completes the networks and ports of a converted project from the cluster's state. Pure.
 
-Each part decides from a service's stored spec whether it keeps what a release before 0.6 made
-of the same file, so that an unchanged project restarts nothing.
+COMPAT(stored 0.5): Each part decides from a service's stored spec whether it keeps what a
+release before 0.6 made of the same file, so that an unchanged project restarts nothing.
 """
 
 from manager.apps.compose.app_spec import AppSpec

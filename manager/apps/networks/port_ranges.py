@@ -1,6 +1,8 @@
 """Chooses a free host port per replica for `8083-9000:443`, as Docker does. Pure.
 
-A service keeps its port. Releases before 0.6 published the whole range, which it keeps too.
+A service keeps its port.
+
+COMPAT(stored 0.5): Releases before 0.6 published the whole range, which a service keeps too.
 """
 
 from collections import defaultdict

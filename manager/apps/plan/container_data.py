@@ -121,6 +121,7 @@ def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
         node = view.node(task.node_id) if task.node_id else None
         if node is None or task.ended or task.status.state < TaskState.STARTING:
             continue
+        # COMPAT(peer 0.5): Nodes before 0.6 are not asked.
         if not is_lost(node) and has_capability(view, node, Capability.APP_LIFECYCLE):
             yield node.id
 

@@ -17,7 +17,8 @@ from shoal.model.states import FailureAction
 
 
 def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPlan:
-    """Add the first starts to a plan. An older leader would stop their tasks anyway."""
+    """Add the first starts to a plan."""
+    # COMPAT(peer 0.5): A leader before 0.6 would stop their tasks anyway.
     creates_app = target.deploy is not None or isinstance(target.intent, Restore)
     if not (creates_app or is_deployed_app(view, target.app.name)):
         return plan

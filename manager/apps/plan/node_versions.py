@@ -1,4 +1,7 @@
-"""Rejects a deploy that needs a feature which an older node lacks."""
+"""Rejects a deploy that needs a feature which an older node lacks.
+
+COMPAT(peer 0.5): `Capability` has the first release of each feature.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable

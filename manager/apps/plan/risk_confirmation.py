@@ -27,11 +27,10 @@ def identified(
 def unconfirmed(
     view: View, risks: Iterable[RiskyChange], confirmed: Collection[str] | None
 ) -> tuple[RiskyChange, ...]:
-    """Return the identified risks that `confirmed` does not name.
-
-    Clients before 0.6 send the message as they got it. If the gateway masks it for the caller,
-    only the masked form counts: accepting the true one would confirm a guess.
-    """
+    """Return the identified risks that `confirmed` does not name."""
+    # COMPAT(peer 0.5): Clients before 0.6 send the message as they got it. If the gateway masks
+    # it for the caller, only the masked form counts: accepting the true one would confirm a
+    # guess.
     given = set(confirmed or ())
     rest = tuple(risk for risk in risks if risk.id not in given)
     if not (rest and given):

@@ -1,6 +1,8 @@
 """Checks on the nodes whether a deploy's tasks can start and its new ports are free.
 
-An unresponsive node, or one older than 0.3, reports no obstacle.
+An unresponsive node reports no obstacle.
+
+COMPAT(peer 0.2): A node before 0.3 reports none either.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

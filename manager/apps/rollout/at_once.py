@@ -43,6 +43,7 @@ def replaced_at_once(
     """Return the services that keep no order, and whose new tasks all fit beside the old."""
     from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
 
+    # COMPAT(peer 0.3): Managers before 0.4 cannot replace all replicas at once.
     if not managers_have(view, Capability.QUICK_ROLLOUTS):
         return set()
     app, specs, finder = sources.history.app, sources.history.live, UseFinder()

@@ -37,6 +37,8 @@ class Rollouts:
 
     async def reconcile_for_old_leader(self) -> float | None:
         """Run on every manager."""
+        # COMPAT(peer 0.2): A leader before 0.3 ignores stored rollouts, so the manager that
+        # received one runs it.
         received = [r for r in self._running() if r.manager == self._operations.me]
         for rollout in received if self._memory.has_old_leader else ():
             self._start(rollout, partial(self._stands_in, rollout.app, self._memory.epoch))

@@ -37,6 +37,7 @@ def earliest_end(view: View, service: Service) -> datetime | None:
     settled = {slot.task: slot.settled_at for slot in progress.slots}
     if any(t.crashed or not (t.is_ready and t.running) for t in (tried, own)):
         return None
+    # COMPAT(peer 0.3): While a manager is older than 0.4, no deploy ends early.
     if None in settled.values() or not managers_have(view, Capability.QUICK_ROLLOUTS):
         return None
     # The leader's times bound those of the nodes, whose clocks may be behind.

@@ -146,7 +146,9 @@ class ResponseCheck(LocalCluster):
             and not self._rollout.caller.is_limited
             and not self._view.all_keyed(IngressSettings)
             and any(DOMAIN_LABEL in spec.labels for spec in specs)
-        ):  # it was not asked to turn the ingress on: a client before 0.3 does that afterwards
+        ):
+            # COMPAT(peer 0.2): It was not asked to turn the ingress on: a client before 0.3
+            # does that afterwards.
             if self._rollout.is_rollback or self._rollout.is_of_settings:
                 self._ingress.note("No domain is reachable until you run: shoal ingress on")
             return {}

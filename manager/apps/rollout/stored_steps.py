@@ -94,7 +94,8 @@ def with_states(stored: AppRollout, states: States) -> AppRollout:
 def _matching(
     view: View, timers: StepTimers | None, state: StepState, spec: ServiceSpec
 ) -> StepTimers:
-    """Return the timers with what a leader before 0.5 has stored in the state alone."""
+    """Return the timers, completed from the state."""
+    # COMPAT(stored 0.4): A leader before 0.5 stored no timers.
     timers = timers or StepTimers()
     if state.rolls_back_for and timers.rolls_back_for is None:
         task, message = view.task(TaskID(state.blamed_task)), state.rolls_back_for

@@ -145,9 +145,10 @@ def with_update_defaults(
 ) -> ServiceSpec:
     """Default to zero-downtime updates with automatic rollback on failure.
 
-    Two tasks of a cluster's member would have one identity, so it stops first. A member from
-    before 0.4 keeps its order for as long as it keeps its tasks.
+    Two tasks of a cluster's member would have one identity, so it stops first.
     """
+    # COMPAT(stored 0.3): A member from before 0.4 keeps its order for as long as it keeps its
+    # tasks.
     if is_job(spec) or spec.update_config is not None:
         return spec
     order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST

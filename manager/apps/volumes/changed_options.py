@@ -1,7 +1,8 @@
 """Marks the mounts of volumes whose driver options a deploy changes. Pure.
 
 Nodes use an existing volume as it is, unless it or the mount has the label `OPTIONS_CHANGED`.
-So a difference that an earlier release has left takes no effect unasked.
+
+COMPAT(stored 0.5): So a difference that a release before 0.6 has left takes no effect unasked.
 """
 
 from collections.abc import Iterator

@@ -64,6 +64,7 @@ def _requests(
 ) -> Iterator[tuple[NodeID, str]]:
     templates = [source for source in sources if "{{" in source]
     for node in view.nodes():
+        # COMPAT(peer 0.5): Nodes before 0.6 are not asked.
         if is_lost(node) or not has_capability(view, node, Capability.DOCKERENV):
             continue
         record = view.keyed(NodeVolumes, node.id)

@@ -24,7 +24,8 @@ _NAMED = 5
 
 
 def takes_edits(view: View) -> bool:
-    """Whether all managers know the image of edits. An older leader would delete it."""
+    """Whether all managers know the image of edits."""
+    # COMPAT(peer 0.3): A leader before 0.4 would delete it.
     return managers_have(view, Capability.FILE_EDITS)
 
 

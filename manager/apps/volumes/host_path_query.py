@@ -63,7 +63,8 @@ async def _states(
         status, body = await queries.get(node.id, f"{HOST_PATHS.path()}?{query}")
     except ClusterError:
         return unknown("it does not respond")
-    if status in (404, 501, 503):  # a 0.2 worker rejects this as a manager route
+    # COMPAT(peer 0.2): A worker of 0.2 rejects this as a manager's route.
+    if status in (404, 501, 503):
         return unknown("it runs a version before 0.3", is_old=True)
     if status != 200:
         return unknown(f"status {status}")

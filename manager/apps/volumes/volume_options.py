@@ -131,6 +131,7 @@ def _mismatch(
                 copies.append((volume.name, node.name))
                 differences |= differing
             elif not has_capability(view, node, Capability.VOLUME_OPTIONS):
+                # COMPAT(peer 0.5): A node before 0.6 keeps the volume's options.
                 old_nodes.add(node.name)
     if not copies:
         return _needing_upgrade(declared, old_nodes) if old_nodes else None

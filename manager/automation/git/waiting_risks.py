@@ -23,7 +23,8 @@ def storing_ids(view: View, branch: GitBranch, risks: Sequence[RiskyChange]) -> 
 
 
 def waiting_risks(view: View, branch: GitBranch) -> tuple[RiskyChange, ...]:
-    """Return the branch's risks. Those that a leader before 0.6 has stored have no IDs."""
+    """Return the branch's risks."""
+    # COMPAT(stored 0.5): The risks that a leader before 0.6 has stored have no IDs.
     record = view.keyed(GitRiskIDs, branch.app)
     ids = dict(enumerate(record.ids)) if record and record.attempt == branch.attempt else {}
     return tuple(

@@ -62,7 +62,8 @@ def image_statuses(view: View, apps: Iterable[str]) -> Iterator[ImageStatus]:
 
 def _further_tags(view: View, app: str, checks: AppImageChecks, service: str) -> FurtherTags:
     record = view.keyed(AppFurtherTags, app)
-    if record is None or record.checked_at != checks.checked_at:  # 0.5 made the last check
+    # COMPAT(stored 0.5): If 0.5 made the last check, it stored no further tags.
+    if record is None or record.checked_at != checks.checked_at:
         return FurtherTags()
     return record.services.get(service, FurtherTags())
 

@@ -131,7 +131,9 @@ class ReviewRemoval:
         for name in sorted(names):
             with suppress(NotFound):
                 await remove_volume(self._agents, node, name)
-        with suppress(NotFound):  # a node before 0.4 deletes unused copies of images by itself
+        # COMPAT(peer 0.3): A node before 0.4 lacks the route, and deletes unused copies of
+        # images by itself.
+        with suppress(NotFound):
             digests = msgspec.json.encode(
                 ReviewFiles(digests=tuple(_own_digests(self._view, app)))
             )

@@ -99,7 +99,8 @@ def _claimed(state: HostState) -> dict[str, _Names]:
 
 
 def _of_running_tasks(view: View, state: HostState) -> dict[str, _Names]:
-    """Cover services without claims: scaled up, or under a leader before 0.3."""
+    """Cover services without claims, such as those that were scaled up."""
+    # COMPAT(stored 0.2): A leader before 0.3 wrote no claims for them.
     return {
         service.spec.name: dict(reported.names)
         for reported in state.task_volumes

@@ -54,8 +54,7 @@ class DefinedService(Struct, frozen=True, kw_only=True):
         login: the header `X-Registry-Auth` for its image.
         secrets, configs: those that it mounts with other content than their names have.
         private_names, is_deployers_sidecar: as in `ServiceArrival`.
-        is_on_probation: it may still become a job. It is left out if false, as in the
-            definitions from before 0.6, whose services never do.
+        is_on_probation: it may still become a job. It is left out if false.
         dockerenv: its default for `/.dockerenv`; likewise left out if it gets none.
     """
 
@@ -68,6 +67,8 @@ class DefinedService(Struct, frozen=True, kw_only=True):
     configs: tuple[PayloadSpec, ...] = ()
     private_names: tuple[str, ...] = ()
     is_deployers_sidecar: bool = False
+    # COMPAT(stored 0.5): Definitions from before 0.6 lack this field and `dockerenv`. Their
+    # services never become jobs.
     is_on_probation: bool | UnsetType = UNSET
     dockerenv: Default | UnsetType = UNSET
 

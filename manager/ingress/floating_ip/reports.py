@@ -26,6 +26,7 @@ def nodes_to_ask(view: View) -> list[Node]:
     return [
         node
         for node in view.nodes()
+        # COMPAT(peer 0.3): Nodes before 0.4 are not asked.
         if not is_down(node) and has_capability(view, node, Capability.FLOATING_IP)
     ]
 

@@ -76,6 +76,7 @@ def _node(view: View, node: Node, address: str, report: FloatingReport | None) -
     name = node.name
     if is_down(node):
         return FloatingNode(name=name, role=Role.NONE, note="it is down")
+    # COMPAT(peer 0.3): A node before 0.4 has no role.
     if not has_capability(view, node, Capability.FLOATING_IP):
         return FloatingNode(name=name, role=Role.NONE, note="its version of Shoal is too old")
     if report is None:

@@ -17,7 +17,10 @@ FollowTraffic = Callable[[NodeID, TrafficQuery, Callable[[NodeTraffic], None]], 
 
 
 class NoTrafficStream(Unavailable):
-    """The agent refuses the request, as agents before 0.3 do."""
+    """The agent refuses the request.
+
+    COMPAT(peer 0.2): Agents before 0.3 have no traffic stream.
+    """
 
 
 async def follow_agent(

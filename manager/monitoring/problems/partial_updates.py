@@ -52,7 +52,8 @@ def partial_updates(view: View, facts: Facts, troubled: Container[str]) -> Itera
             )
         yield Problem(
             id=f"{PARTLY_UPDATED}{app}",
-            kind=ProblemKind.ROLLOUT_STUCK,  # earlier clients cannot read a new kind
+            # COMPAT(peer 0.5): Released clients cannot decode a new kind.
+            kind=ProblemKind.ROLLOUT_STUCK,
             severity=Severity.WARNING,
             title=f"{app} is partly updated",
             reason=reason,

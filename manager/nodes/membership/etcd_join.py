@@ -150,6 +150,8 @@ class RemoteMemberAPI:
             try:
                 return await ask(address)
             except Unimplemented:
+                # COMPAT(peer 0.4): A manager before 0.5 lacks some calls, so the next one is
+                # asked.
                 last_error = last_error or Unavailable(f"{address} needs an upgrade of Shoal")
             except Unavailable as error:
                 _log.info(

@@ -259,7 +259,8 @@ class EtcdMember:
         prefixes = ("--initial-cluster-state=", "--initial-cluster=")
         argv = (await self._host.status()).etcd_argv
         kept = tuple(flag for flag in argv if flag.startswith(prefixes))
-        if kept and _NEW_CLUSTER not in kept:  # releases before 0.5 kept that flag
+        # COMPAT(stored 0.4): Releases before 0.5 kept the flag for a new cluster.
+        if kept and _NEW_CLUSTER not in kept:
             return kept
         return initial_flags("existing", (Peer(self._node, self._url),))
 

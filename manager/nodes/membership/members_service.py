@@ -237,7 +237,9 @@ class MembersService(members_pb2_grpc.MembersServicer):
         """Return why a joining manager's version cannot read the store, or ""."""
         risen = self._memory.format
         if not request.version and risen == Format():
-            return ""  # the first version can read any store whose format was never raised
+            # COMPAT(peer 0.1): 0.1 sends no version, and can read any store whose format was
+            # never raised.
+            return ""
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
         version = request.own_version or request.version or FIRST_VERSION

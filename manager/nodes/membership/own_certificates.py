@@ -2,9 +2,10 @@
 
 Usually the agent renews the node's certificate, and a host that was off for too long gets one
 from another manager. If all managers were off, each signs its own, with the CA from the store.
-The same holds for a certificate that was signed while the clock was ahead.
-The etcd certificate is always renewed here; in clusters created by older versions it expires
-with the node's first certificate.
+The same holds for a certificate that was signed while the clock was ahead. The etcd certificate
+is always renewed here.
+
+COMPAT(stored 0.1): In clusters that 0.1 created, it expires with the node's first certificate.
 """
 
 import asyncio

@@ -169,6 +169,7 @@ def _label_changes(
 def _labels(
     view: View, node: Node, address: str, report: FloatingReport | None
 ) -> Mapping[str, str]:
+    # COMPAT(peer 0.3): A node before 0.4 cannot hold the floating IP.
     if node.description and not has_capability(view, node, Capability.FLOATING_IP):
         return {}
     # A host without any LAN is waiting for DHCP.

@@ -79,6 +79,7 @@ def why_kept(view: View, task: Task, now: datetime) -> str:
         verb = "is" if len(absent) == 1 else "are"
         return f"{first_names(absent, _NAMED)} {verb} not known to be healthy"
     for node in _nodes(view, _peer_tasks(view, task)):
+        # COMPAT(peer 0.4): A node before 0.5 does not report its member's health.
         if not has_capability(view, node, Capability.MEMBER_HEALTH):
             return f"Shoal on {node.name} is too old to report the health of its member"
     own = view.node(task.node_id) if task.node_id is not None else None

@@ -1,9 +1,11 @@
 """Volume claims: records the node on which each slot has used its local volumes. Pure.
 
 Claims follow the tasks that have started, not the scheduler's choices. So a rejected task
-claims nothing, and tasks placed by a leader of an earlier version count too. Tasks of global
-services need no claim, because they are bound to their node. The claims of a replicated volume
-always name its primary. `anonymous_claims` says when an anonymous volume has one.
+claims nothing. Tasks of global services need no claim, because they are bound to their node.
+The claims of a replicated volume always name its primary. `anonymous_claims` says when an
+anonymous volume has one.
+
+COMPAT(peer 0.1): A leader of 0.1 writes no claims, but the tasks that it has placed count.
 """
 
 from collections.abc import Iterable, Iterator

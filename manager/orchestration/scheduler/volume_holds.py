@@ -89,7 +89,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return Decision(groups=(Group((Delete(hold),), "the hold was not renewed"),))
     reason = f"volume {', '.join(hold.volumes)} is copied"
     users = [task for node in hold.nodes for task in users_of(view, hold.volumes, node)]
-    if users and hold.stopped:  # a leader of an earlier version has started a task
+    # COMPAT(peer 0.1): A leader of 0.1 ignores holds, and has started a task.
+    if users and hold.stopped:
         return Decision(groups=(Group((Delete(hold),), "the hold was broken"),))
     changes = [
         Update(replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason))

@@ -8,7 +8,8 @@ from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 
 
 def details_of(view: View, node: NodeID) -> VolumeDetails | None:
-    """Return a node's volume details; None for an agent older than 0.3."""
+    """Return a node's volume details, if it reports any."""
+    # COMPAT(peer 0.2): None for an agent before 0.3.
     known = view.keyed(NodeVolumeDetails, node)
     return known.details if known is not None else None
 

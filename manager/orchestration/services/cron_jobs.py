@@ -65,7 +65,8 @@ def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
     zone, text = (
         (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
     )
-    # Before 0.6, a schedule had no limit. Only repetition makes a stored one very long.
+    # COMPAT(stored 0.5): Before 0.6, a schedule had no limit. Only repetition makes a stored
+    # one very long.
     fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
     try:
         times = CronSim(_NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))

@@ -87,6 +87,7 @@ def _has_other_data(view: View, app: str) -> bool:
             or any(_lacks_volume(view, service) for service in view.services_of_app(app))
         )
         and is_deployed_app(view, app)
+        # COMPAT(peer 0.5): Managers before 0.6 do not know first starts.
         and managers_have(view, Capability.APP_LIFECYCLE)
     )
 

@@ -1,7 +1,9 @@
 """Deletes the records of a service, task, network or node that does not exist. Pure.
 
 `manager.state.keyed_kinds` declares which. The key is the owner's ID. A new leader checks all
-records, so it also deletes those that a manager of an earlier version has left.
+records.
+
+COMPAT(stored 0.4): That includes those that a manager before 0.5 has left.
 """
 
 from datetime import datetime

@@ -33,7 +33,8 @@ Obstructed = Callable[[View, Sequence[Task], datetime], Container[TaskID]]
 
 
 def can_keep(view: View, old: Task) -> bool:
-    """Whether a running task can be kept. An older leader would start the new one beside it."""
+    """Whether a running task can be kept."""
+    # COMPAT(peer 0.4): A leader before 0.5 would start the new one beside it.
     node = view.node(old.node_id) if old.node_id is not None else None
     return (
         node is not None

@@ -1,6 +1,9 @@
 """Guesses the journal of a service whose spec was written without an entry. Pure.
 
-Managers before 0.5 and restores write such specs. The leader stores the guess at once.
+Restores write such specs. The leader stores the guess at once.
+
+COMPAT(stored 0.4): Managers before 0.5 wrote no entries either.
+COMPAT(peer 0.4): Such a manager may still write specs in a mixed cluster.
 """
 
 from collections.abc import Sequence

@@ -1,8 +1,10 @@
 """The images of an app that a user has rolled back. Pure.
 
-Versions and journals show most rollbacks, also those of older managers, and `decide` stores
-them before they are pruned. A command that leaves the same traces as a failure, such as an
-abort, adds `rejecting` to its transaction.
+Versions and journals show most rollbacks, and `decide` stores them before they are pruned. A
+command that leaves the same traces as a failure, such as an abort, adds `rejecting` to its
+transaction.
+
+COMPAT(stored 0.5): They also show the rollbacks of managers before 0.6.
 """
 
 from collections import Counter

@@ -1,6 +1,8 @@
 """Reads and writes whether a service's containers get `/.dockerenv` by default. Pure.
 
-The default is stored when a service is created, so those from before 0.6 have none.
+The default is stored when a service is created.
+
+COMPAT(stored 0.5): Services from before 0.6 have none.
 """
 
 from manager.state.capabilities import has_capability
@@ -31,7 +33,8 @@ def default_of(view: View, service: Service | None) -> Default:
 
 
 def nodes_without_dockerenv(view: View) -> list[str]:
-    """Return the older nodes of a cluster that is partly upgraded, also if they are down."""
+    """Return the nodes that lack it in a partly upgraded cluster, also if they are down."""
+    # COMPAT(peer 0.5): Nodes before 0.6 create no `/.dockerenv`.
     nodes = [node for node in view.nodes() if node.description is not None]
     old = [node.name for node in nodes if not has_capability(view, node, Capability.DOCKERENV)]
     return sorted(old) if len(old) < len(nodes) else []

@@ -62,7 +62,8 @@ def is_likely_job(view: View, service: Service, now: datetime) -> bool:
 
 
 def is_on_probation(view: View, service: Service) -> bool:
-    """Whether 0.6 or later has created the service, and none of its tasks has run for long."""
+    """Whether the service may still become a job: none of its tasks has run for long."""
+    # COMPAT(stored 0.5): A service from before 0.6 never is.
     record = view.keyed(ServiceUptime, service.id)
     return record is not None and not record.is_server
 
@@ -80,6 +81,7 @@ def has_finished(view: View, task: Task) -> bool:
 
 def _reports_manual_stops(view: View, task: Task) -> bool:
     node = view.node(task.node_id) if task.node_id else None
+    # COMPAT(peer 0.5): Agents before 0.6 do not report them.
     return node is not None and has_capability(view, node, Capability.APP_LIFECYCLE)
 
 

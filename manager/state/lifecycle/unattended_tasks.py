@@ -40,6 +40,7 @@ def keeps_requests(view: View, task: Task) -> bool:
         and not is_shutting_down(view, node.id)
         and is_deployed_app(view, app_of(task.service_spec.labels))
         and not _may_write_to_old_data(view, node, task)
+        # COMPAT(peer 0.5): Managers before 0.6 do not know this lifecycle.
         and managers_have(view, Capability.APP_LIFECYCLE)
     )
 

@@ -126,7 +126,8 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
     directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
     if key:
         _prepare(directory)  # before the old certificate is replaced
-    if arguments.apps is not None:  # an older manager would ignore the limit
+    # COMPAT(peer 0.2): A manager before 0.3 would ignore the limit.
+    if arguments.apps is not None:
         await list_tokens(client)
     request = api.UserRequest(
         apps=None if arguments.apps is None else tuple(arguments.apps),

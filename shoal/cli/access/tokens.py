@@ -68,7 +68,8 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
     await list_tokens(client)
     apps = arguments.apps or [await selected_app(client, arguments)]
     if arguments.review:
-        await list_reviews(client, apps[0])  # an older manager gets a clear message
+        # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
+        await list_reviews(client, apps[0])
     request = TokenRequest(
         apps=tuple(map(review_scope, apps) if arguments.review else apps),
         name=arguments.name,

@@ -16,7 +16,8 @@ FAILED_PHASES = (CanaryPhase.ROLLED_BACK, CanaryPhase.ABORTED)
 
 
 async def list_canaries(client: Client, app: str) -> list[CanaryStatus] | None:
-    """Return each service's latest canary; None if the manager is older than 0.3."""
+    """Return each service's latest canary."""
+    # COMPAT(peer 0.2): None if the manager is older than 0.3.
     return await get_if_served(client, CANARY_LIST.path(app=app), list[CanaryStatus])
 
 

@@ -114,7 +114,8 @@ class RolloutClient:
         names: Collection[str] = (),
         email: str = "",
     ) -> Verdict:
-        """Check that the services respond, if an older manager or leader has not."""
+        """Check that the services respond, unless the verdict includes that."""
+        # COMPAT(peer 0.3): A manager or leader before 0.4 leaves the check to the client.
         if not needs_check(verdict):
             return verdict
         cluster = RemoteCluster(self.client)

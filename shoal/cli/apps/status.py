@@ -152,7 +152,9 @@ async def _node_dependencies(
 ) -> list[NodeDependency] | None:
     try:
         found = await client.get(NODE_DEPENDENCIES.path(), list[NodeDependency])
-    except (NotFound, PermissionDenied):  # an older manager keeps unknown routes for admins
+    except (NotFound, PermissionDenied):
+        # COMPAT(peer 0.3): A manager before 0.4 lacks the route, and keeps unknown routes for
+        # admins.
         return None
     shown = {"", *(app.name for app in apps)}
     return [entry for entry in found if entry.app in shown]

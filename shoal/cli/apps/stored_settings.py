@@ -7,5 +7,5 @@ from shoal.model.api.routes.route import Route
 
 
 async def stored_settings(client: Client, route: Route, app: str) -> SettingsList | None:
-    """Return None if the manager is older than 0.3, and so does not have the route."""
+    # COMPAT(peer 0.2): Returns None if the manager is older than 0.3, and so lacks the route.
     return await get_if_served(client, route.path(app=app), SettingsList)

@@ -79,7 +79,8 @@ async def about_webhooks(client: Client) -> list[str]:
     """Name the git sources whose webhook URL has a manager's address instead of a domain."""
     try:
         apps = [s.app for s in await client.get(SOURCE_LIST.path(), list[SourceStatus])]
-    except UnknownRoute:  # a manager before 0.4
+    except UnknownRoute:
+        # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
         return []
     if not apps:
         return []

@@ -143,7 +143,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     """Find every volume first, so that a wrong name deletes nothing."""
     known: Sequence[InventoryItem] = ()
     if await is_manager(client):
-        with suppress(NotFound):  # an earlier version has no such route
+        # COMPAT(peer 0.1): 0.1 has no such route.
+        with suppress(NotFound):
             known = (await _inventory(client, sizes=False)).items
     elif arguments.all_nodes or app_flag(arguments):
         raise FailedPrecondition(f"--all-nodes and --app need a manager: {ON_A_MANAGER}")
@@ -217,7 +218,8 @@ async def _copies(
     copies = [volume for volume in known if volume.name == name and volume.hostname]
     if not copies and not arguments.node and any(volume.hostname for volume in known):
         raise NotFound(f"no such volume on any node: {name}; see `shoal volume ls`")
-    if arguments.node or not copies:  # also on a worker, or under an earlier version
+    # COMPAT(peer 0.1): No copies are known under 0.1, just as on a worker.
+    if arguments.node or not copies:
         return [await find_volume(client, name, arguments.node, choose=list)]
     if len(copies) > 1 and not arguments.all_nodes:
         hosts = ", ".join(sorted(copy.hostname for copy in copies))

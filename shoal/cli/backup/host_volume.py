@@ -170,7 +170,8 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
     There may be such a reason when the volume's original node is lost.
     """
     if not node and await is_manager(client):
-        with suppress(NotFound):  # a manager before 0.3 has no such route
+        # COMPAT(peer 0.2): A manager before 0.3 has no such route.
+        with suppress(NotFound):
             target = await client.get(
                 VOLUME_RESTORE_TARGET.path(), RestoreTarget, query={"name": name}
             )
@@ -215,7 +216,8 @@ async def find_volume(
 
 
 async def wait_for_reboots(client: Client, request: HoldRequest) -> None:
-    """Wait until no node of a move has a reboot before it. Managers before 0.5 never wait."""
+    """Wait until no node of a move has a reboot before it."""
+    # COMPAT(peer 0.4): Managers before 0.5 never wait.
     said, follower, query = "", Follower(), {"check": "1", "reboots": "1"}
     follower.patience = _PATIENCE_SECONDS  # this manager may be the node that reboots
     check = partial(

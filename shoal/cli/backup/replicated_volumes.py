@@ -65,7 +65,8 @@ def add_commands(commands: Subcommands) -> None:
 
 
 async def list_replicated(client: Client) -> list[ReplicatedVolumeStatus]:
-    """Return a manager's replicated volumes; one of an earlier version has none."""
+    """Return a manager's replicated volumes."""
+    # COMPAT(peer 0.2): A manager before 0.3 has none.
     with suppress(UnknownRoute):
         return await _statuses(client)
     return []
@@ -147,7 +148,8 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
             "--keep and --force are for plain volumes: the old node always keeps a current copy"
             " of a replicated volume, and no other files are replaced"
         )
-    with suppress(FailedPrecondition, InvalidArgument):  # a manager before 0.5 refuses the hold
+    # COMPAT(peer 0.4): A manager before 0.5 refuses the hold.
+    with suppress(FailedPrecondition, InvalidArgument):
         await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
     request = MoveRequest(volumes=names, to=arguments.to)
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)

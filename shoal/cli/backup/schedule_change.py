@@ -60,6 +60,7 @@ async def _find_need(client: Client, arguments: argparse.Namespace) -> int:
         try:
             await _send(client, ScheduleChange(dry_run=True))
         except UnknownRoute:
+            # COMPAT(peer 0.3): A manager before 0.4 cannot keep the passphrase.
             return 0
         arguments.needs_passphrase = False
     return 0
@@ -90,6 +91,7 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
     try:
         risk = (await _send(client, replace(change, dry_run=True))).risk
     except UnknownRoute:
+        # COMPAT(peer 0.3): A manager before 0.4 cannot tell the risk.
         risk = await _risk_with_older_manager(client, change)
         if risk and not change.confirmed:
             print(f"warning: {risk}", file=sys.stderr)
@@ -125,6 +127,7 @@ async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
     try:
         changed = await _send(client, change)
     except UnknownRoute:
+        # COMPAT(peer 0.3): A manager before 0.4 takes only a whole schedule.
         request = _whole_request(change)
         return await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
     if changed.risk and not change.confirmed:
@@ -137,7 +140,8 @@ async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
 async def turn_off(client: Client) -> None:
     """Remove the schedule, and warn if that hides the problem of an unrevoked passphrase."""
     notes: tuple[str, ...] = ()
-    with suppress(ClusterError):  # there is no schedule, or the manager is older
+    # COMPAT(peer 0.3): A manager before 0.4 refuses, as any does without a schedule.
+    with suppress(ClusterError):
         notes = (await _send(client, ScheduleChange(dry_run=True))).notes
     await client.send("DELETE", BACKUP_UNSCHEDULE.path())
     if notes:

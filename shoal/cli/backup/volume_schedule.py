@@ -126,7 +126,8 @@ async def apply(client: Client, chosen: VolumeSelection | None) -> None:
 
 
 async def cluster_status(client: Client) -> VolumeBackupStatus | None:
-    """Return the status of all volumes; None from a manager before 0.3."""
+    """Return the status of all volumes."""
+    # COMPAT(peer 0.2): None from a manager before 0.3.
     try:
         return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
     except UnknownRoute:

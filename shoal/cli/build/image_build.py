@@ -96,7 +96,8 @@ class ImageBuild:
                 worker = (await control.ListWorkers(control_pb2.ListWorkersRequest())).record[0]
             request = solve_request(self._settings, images, worker, platform.node())
             request.Ref = request.Session = self._id
-            if group and BUILD_GROUP in worker.Labels:  # hosts before 0.3 would refuse it
+            # COMPAT(peer 0.2): Hosts before 0.3 would refuse the attribute.
+            if group and BUILD_GROUP in worker.Labels:
                 request.FrontendAttrs[BUILD_GROUP] = group
             request.Cache.CopyFrom(caches.options)
             if len(self._settings.platforms) > 1:

@@ -32,6 +32,7 @@ T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
 
 
+# COMPAT(peer 0.5): Callers catch this to fall back, or to ask for an upgrade.
 class UnknownRoute(NotFound):
     """The host runs a version that lacks the requested route."""
 

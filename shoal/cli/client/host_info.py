@@ -39,8 +39,8 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     """The host's membership. `node_id` is empty outside a cluster.
 
     Attributes:
-        manager_contacts: where admins reach each manager, by node ID; since 0.4.
-        nodes_digest: changes with the nodes' IDs, names and roles; since 0.4.
+        manager_contacts: where admins reach each manager, by node ID.
+        nodes_digest: changes with the nodes' IDs, names and roles.
     """
 
     node_id: str = ""
@@ -51,6 +51,7 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     cluster: ClusterIdentity = ClusterIdentity()
     remote_managers: tuple[RemoteManager, ...] | None = None
     nodes: int = 0
+    # COMPAT(peer 0.3): Hosts before 0.4 send neither this nor `nodes_digest`.
     manager_contacts: Mapping[str, str] = field(default_factory=dict)
     nodes_digest: str = ""
 

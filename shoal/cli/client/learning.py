@@ -78,7 +78,8 @@ def _stamp(state: SwarmState) -> str:
 
 
 async def _addresses(client: Client, nodes: Sequence[_Node]) -> dict[str, str]:
-    """Work out the nodes' addresses, which a manager before 0.4 does not tell."""
+    """Work out the nodes' addresses."""
+    # COMPAT(peer 0.3): A manager before 0.4 does not tell them.
     from shoal.model.mesh import MeshTopology
     from shoal.model.nodes.public_addresses import contact_address, public_addresses
 

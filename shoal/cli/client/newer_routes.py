@@ -1,4 +1,7 @@
-"""Requests to routes that a manager before 0.3 does not have."""
+"""Requests to routes that an older manager does not have.
+
+COMPAT(peer 0.5): The callers name routes that were added in 0.3 or later.
+"""
 
 from typing import TypeVar
 

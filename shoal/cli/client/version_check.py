@@ -34,6 +34,7 @@ async def check_version(client: Client) -> None:
 
 async def require_release(client: Client, since: str, feature: str) -> None:
     """Raise if the manager is older: it would ignore a new flag, or refuse a new route."""
+    # COMPAT(peer 0.5): Each caller names the first release that has its feature.
     if not await has_release(client, since):
         raise FailedPrecondition(f"{feature} needs Shoal {since}: upgrade {client.url}")
 

@@ -107,7 +107,8 @@ class Backup(Struct, frozen=True, kw_only=True):
         try:
             await client.send("POST", RECREATE.path(), body=body, query={"advertise": address})
         except (UnknownRoute, Unavailable) as error:
-            # A host before 0.4 that is in no cluster gives this answer for a route it lacks.
+            # COMPAT(peer 0.3): A host before 0.4 that is in no cluster gives this answer for a
+            # route it lacks.
             if isinstance(error, Unavailable) and error.code != ErrorCode.NOT_A_MANAGER:
                 raise
             raise FailedPrecondition(
@@ -120,6 +121,7 @@ class Backup(Struct, frozen=True, kw_only=True):
         try:
             status = await Follower().ask(read_status, client)
         except UnknownRoute:
+            # COMPAT(peer 0.3): A manager before 0.4 lacks the route, and was not recreated.
             status = None
         if status is None or status.cluster_id != self.facts.cluster_id:
             raise FailedPrecondition(

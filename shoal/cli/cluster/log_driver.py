@@ -77,6 +77,7 @@ def _with_defaults(name: str, options: dict[str, str]) -> LogDriver:
 
 async def _print_exceptions(client: Client) -> None:
     status = await get_if_served(client, LOG_DRIVER_STATUS.path(), LogDriverStatus)
+    # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
     if status is None:
         print("\nRunning tasks keep their log driver. This manager is too old to list them.")
         return

@@ -241,6 +241,7 @@ async def _view_of(host: _Host) -> HostQuorum:
     try:
         return await host.client.get(HOST_QUORUM.path(), HostQuorum)
     except UnknownRoute:
+        # COMPAT(peer 0.3): A host before 0.4 does not report on the other managers.
         others = sorted(host.known_ids - {own.node_id})
         return HostQuorum(managers=(own, *(ManagerContact(node_id=n, name=n) for n in others)))
 

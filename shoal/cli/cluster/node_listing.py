@@ -66,7 +66,9 @@ async def read_overview(client: Client) -> NodeOverview:
 async def _read_mesh(client: Client) -> MeshHealth | None:
     try:
         status = await client.get(MESH_STATUS.path(), MeshStatus, query={"mtu": "1"})
-    except (NotFound, PermissionDenied):  # a manager before 0.3, or a user limited to apps
+    except (NotFound, PermissionDenied):
+        # COMPAT(peer 0.2): A manager before 0.3 refuses, as any does for a user limited to
+        # apps.
         return None
     return health_of(status) if status.subnet else None
 

@@ -106,6 +106,7 @@ class RecreatedApps:
             try:
                 await self._use_definition(app)
             except UnknownRoute:
+                # COMPAT(peer 0.4): A manager before 0.5 cannot use a newer definition.
                 self._without_definition[app] = (
                     "that needs Shoal 0.5: run `shoal cluster upgrade`"
                 )

@@ -34,7 +34,8 @@ async def describe_paused(client: Client) -> list[str]:
 
 
 async def _status(client: Client) -> TakeOverStatus:
-    with suppress(UnknownRoute):  # an older manager pauses nothing
+    # COMPAT(peer 0.3): A manager before 0.4 pauses nothing.
+    with suppress(UnknownRoute):
         return await client.get(TAKE_OVER_STATUS.path(), TakeOverStatus)
     return TakeOverStatus()
 

@@ -250,7 +250,8 @@ class _Upgrade:
             async with answer_within(target.name):
                 path = HOST_PACKAGE_LIST.path()
                 running = await self._clients[target.name].get(path, HostPackages)
-        except (NotFound, Unavailable):  # 0.2 lacks the route
+        except (NotFound, Unavailable):
+            # COMPAT(peer 0.2): 0.2 lacks the route.
             return False
         if target.status:
             return running.source == self._source.digest
@@ -319,7 +320,8 @@ async def _save_destinations(
     """Add the destinations that a saved cluster lacks, for the next upgrade."""
     cluster_id = (await Follower().ask(swarm_state, manager)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
-    if saved:  # a cluster of 0.3 does not know its name
+    # COMPAT(stored 0.3): A cluster of 0.3 does not know its name.
+    if saved:
         await store_name(manager, saved.name)
     for node in nodes:
         if saved and not saved.node(node.id):

@@ -72,10 +72,9 @@ def check_command(present: str, wanted: Release) -> tuple[str, ...]:
 
 
 def check_refusal(present: str, wanted: Release, refusal: str) -> None:
-    """Raise a host's refusal, unless it only assumed that the versions are too far apart.
-
-    0.2 and 0.3 apply their fixed rule to the other nodes too. `preinst` has the same exception.
-    """
+    """Raise a host's refusal, unless it only assumed that the versions are too far apart."""
+    # COMPAT(peer 0.3): 0.2 and 0.3 apply their fixed rule to the other nodes too. `preinst` has
+    # the same exception.
     if not (wanted.oldest and accepts_only_neighbors(present) and is_version_too_far(refusal)):
         raise FailedPrecondition(refusal)
     check_step(Release(present), wanted)

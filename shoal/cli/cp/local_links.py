@@ -35,7 +35,8 @@ def create_link(target: str, name: str, parent: int) -> None:
 def local_destination(written: str) -> Destination:
     try:
         path = _resolve(written)
-        if Path(written).is_symlink() and not Path(written).is_dir():  # 0.5 marked no link
+        # COMPAT(stored 0.5): Copies by 0.5 marked no link.
+        if Path(written).is_symlink() and not Path(written).is_dir():
             raise InvalidArgument(
                 f"{written} is a symlink to {path}: name that, or another file"
             )

@@ -67,7 +67,8 @@ class TaskFiles:
             yield chunks
 
     async def write(self, directory: str, archive: AsyncIterable[bytes]) -> bool:
-        """Return whether existing files have kept their owners, which needs Shoal 0.6."""
+        """Return whether existing files have kept their owners."""
+        # COMPAT(peer 0.5): Hosts before 0.6 never keep them.
         flags = dict.fromkeys(("copyUIDGID", "noOverwriteDirNonDir", "inPlace"), "1")
         query = {"path": directory, **flags}
         return bool(await self._client.send("PUT", self._archive, body=archive, query=query))

@@ -78,7 +78,8 @@ def target_flags(architecture: str, minor: int) -> list[str]:
 
 def _locked_requirements(wheel: Path) -> str:
     with ZipFile(wheel) as archive:
-        # Wheels of 0.3.0 and earlier have no lock, and run with this version's libraries.
+        # COMPAT(input 0.3): Wheels of 0.3.0 and earlier have no lock, and run with this
+        # version's libraries.
         has_lock = LOCK in archive.namelist()
         lock = archive.read(LOCK).decode() if has_lock else (ROOT / LOCK).read_text()
     return requirements_text(

@@ -76,7 +76,8 @@ def certificate(host: CheckedHost) -> Iterable[Finding]:
 
 
 def _root_of_the_future(begins: datetime) -> Finding:
-    """Versions before 0.5 dated the root by their clock. A new root is valid from 1970."""
+    # COMPAT(stored 0.4): Versions before 0.5 dated the root by their clock. A new root is valid
+    # from 1970.
     return problem(
         f"the cluster's root certificate is valid from {begins.isoformat()}: the clock is"
         " behind, or was ahead when the cluster was created",

@@ -65,7 +65,8 @@ async def run_self_test(client: Client) -> list[Finding]:
     """Return a finding for each step. A problem means that no container has run."""
     try:
         async with asyncio.timeout(_SECONDS):
-            # An older agent would pass the unknown route to a manager, and test that host.
+            # COMPAT(peer 0.3): An agent before 0.4 would pass the unknown route to a manager,
+            # and test that host.
             name = (await client.get(docker_routes.VERSION.path(), _Version)).platform.name
             if series(name.rpartition(" ")[2]) < _FIRST_SERIES:
                 says = f"no container was tried: {printable(name)} has no self-test"

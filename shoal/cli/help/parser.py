@@ -14,6 +14,7 @@ from shoal.cli.help.synonyms import SYNONYMS
 from shoal.common.error_text import printable_lines
 from shoal.model.formats.wording import did_you_mean
 
+# COMPAT(input 0.5): Abbreviations that a release accepted keep their meaning.
 _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},

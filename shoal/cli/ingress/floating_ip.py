@@ -27,7 +27,8 @@ _STEADY_SECONDS = 2.0
 async def floating_status(client: Client) -> FloatingIPStatus:
     try:
         return await client.get(FLOATING_IP_STATUS.path(), FloatingIPStatus)
-    except NotFound:  # a manager before 0.4
+    except NotFound:
+        # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
         return FloatingIPStatus()
 
 

@@ -92,6 +92,7 @@ async def _warnings(client: Client, node: Node, labels: Mapping[str, str]) -> Se
     try:
         return (await client.call("POST", path, LabelForecast, body=body)).warnings
     except UnknownRoute:
+        # COMPAT(peer 0.3): A manager before 0.4 makes no forecast.
         if node.spec.labels.items() <= labels.items():
             return ()
         return ("this manager's version cannot tell which services need the present labels",)

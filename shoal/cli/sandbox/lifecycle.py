@@ -351,7 +351,8 @@ class Lifecycle:
 
 
 def _boot_of(host: HostPlan) -> str:
-    """Return the host's boot ID; none if an earlier version has booted it."""
+    """Return the host's boot ID, or ""."""
+    # COMPAT(stored 0.3): A host that a version before 0.4 has booted has none.
     return host_boot_id(host.run) if is_sandbox_host(host.run) else ""
 
 

@@ -58,7 +58,8 @@ async def settings_owner(client: Client, arguments: argparse.Namespace) -> str:
     app = await selected_app(client, arguments)
     if not arguments.review:
         return app
-    await list_reviews(client, app)  # an older manager gets a clear message
+    # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
+    await list_reviews(client, app)
     return review_scope(app)
 
 
@@ -71,7 +72,8 @@ def owner_flags(owner: str) -> str:
 async def send_change(client: Client, arguments: argparse.Namespace) -> int:
     """Send `arguments.change`, show its rollout, and return the exit status."""
     app = await settings_owner(client, arguments)
-    await list_settings(client, app)  # an older manager gets a clear message
+    # COMPAT(peer 0.2): A manager before 0.3 gets a clear message.
+    await list_settings(client, app)
     change: VariablesChange | SecretsChange = replace(
         arguments.change,
         services=tuple(

@@ -40,7 +40,8 @@ def standing_of_machine(config: HostConfig) -> Standing:
     An IP address that is missing is no change, because its network may come up later.
     """
     admitted = _load(config)
-    if admitted is None:  # a new node, or one of a release before 0.5
+    # COMPAT(stored 0.4): Like a new node, one of a release before 0.5 has no record.
+    if admitted is None:
         return Standing.ADMITTED
     if admitted == _NO_MACHINE:
         return Standing.REFUSED

@@ -48,7 +48,7 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
         local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
         interface: the network interface that has the host's own address.
         other_addresses: the interface's other addresses, which are never used as a replacement.
-        configured: the `address` setting at the time of the choice; None before version 0.3.
+        configured: the `address` setting at the time of the choice.
         beside_swarm: use the alternative ports in `swarm_ports`, to coexist with a Docker
             Swarm.
     """
@@ -61,6 +61,7 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     beside_swarm: bool = False
     local_address: str = ""
     other_addresses: tuple[str, ...] = ()
+    # COMPAT(stored 0.2): None in a file from before 0.3.
     configured: str | None = None
 
     @property

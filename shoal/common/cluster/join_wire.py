@@ -32,11 +32,12 @@ MAX_TOPOLOGY_BYTES = 32 << 20
 class Roots(Struct, frozen=True, kw_only=True):
     """Response of `ROOTS_PATH`: the root certificates in PEM.
 
-    `agent_port` is the port on which managers contact agents; older versions omit it.
-    `mesh_subnet` is empty unless the cluster has a WireGuard mesh.
+    `agent_port` is the port on which managers contact agents. `mesh_subnet` is empty unless the
+    cluster has a WireGuard mesh.
     """
 
     roots: str
+    # COMPAT(peer 0.1): 0.1 omits it.
     agent_port: int = 0
     mesh_subnet: str = ""
 

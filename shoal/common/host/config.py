@@ -224,6 +224,7 @@ def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:
 
 def check_keys_known_to(version: str, file: Path | None) -> None:
     """Raise FailedPrecondition if an earlier version would not start with this file."""
+    # COMPAT(peer 0.2): Versions before 0.3 reject unknown keys.
     unknown = sorted(_read_file(file).keys() - set(_KEYS_OF_0_2.split()))
     if unknown and series(version) < (0, 3):
         raise FailedPrecondition(

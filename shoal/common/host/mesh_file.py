@@ -57,6 +57,7 @@ def save_membership(config: HostConfig, membership: MeshMembership) -> None:
 
 def check_mesh_known_to(version: str, config: HostConfig) -> None:
     """Raise FailedPrecondition if that version would not set up this host's mesh."""
+    # COMPAT(peer 0.2): Versions before 0.3 have no mesh.
     if series(version) < (0, 3) and _file(config).exists():
         raise FailedPrecondition(
             f"Shoal {version} has no mesh, so this node would lose its cluster: install it only"

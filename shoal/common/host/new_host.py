@@ -1,8 +1,11 @@
-"""Distinguishes hosts installed with version 0.3 or later from upgraded ones. Blocking.
+"""Distinguishes newly installed hosts from upgraded ones. Blocking.
 
 Defaults that would be surprising on an upgraded host apply to new hosts only, which a file in
-the state directory marks. `host.toml` is not used for this, because earlier versions reject
-unknown keys.
+the state directory marks.
+
+COMPAT(stored 0.2): A host that ran a version before 0.3 keeps its defaults.
+COMPAT(peer 0.2): `host.toml` is not used for this, because earlier versions reject unknown
+keys.
 """
 
 from pathlib import Path

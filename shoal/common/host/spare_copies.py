@@ -1,7 +1,9 @@
 """Keeps a spare copy of files that a node cannot do without, and restores them. Blocking.
 
-The files themselves stay the truth, because earlier versions and users change them without the
-spare. It is used only when they are damaged.
+The files themselves stay the truth, because users change them without the spare. It is used
+only when they are damaged.
+
+COMPAT(peer 0.4): Versions before 0.5 also change the files without the spare.
 """
 
 import contextlib

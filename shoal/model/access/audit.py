@@ -35,15 +35,16 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         via: `socket`, `tcp` or `dashboard`.
         origin: the host's name for a caller at the socket, else the client's address.
-        role: a signed-in user's role; callers at the socket have none, and full access.
-            For a user limited to apps it names them, as in `deployer of blog,shop`: a daemon
-            of an earlier version would drop a new field, and so lift the limit.
+        role: a signed-in user's role; callers at the socket have none, and full access. For a
+            user limited to apps it names them, as in `deployer of blog,shop`.
     """
 
     kind: CallerKind
     name: str
     via: str = ""
     origin: str = ""
+    # COMPAT(peer 0.2): The apps are no field of their own: a daemon before 0.3 would drop it,
+    # and so lift the limit.
     role: str = ""
 
     @property

@@ -72,7 +72,8 @@ class User(KeyedObject, frozen=True, kw_only=True, gc=False):
 class AppUser(User, frozen=True, kw_only=True, gc=False):
     """A user or token that is limited to apps.
 
-    It has its own table, because a manager of 0.2 would take a `User` for an unlimited one.
+    COMPAT(peer 0.2): It has its own table, because a manager of 0.2 would take a `User` for an
+    unlimited one.
     """
 
     table: ClassVar[str] = "app-user"
@@ -104,7 +105,8 @@ class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
 class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Marks the OIDC provider with this `stamp` as trusted for unverified email addresses.
 
-    If an older manager replaces the provider, the stamp changes and this no longer applies.
+    COMPAT(peer 0.2): If a manager before 0.3 replaces the provider, the stamp changes and this
+    no longer applies.
     """
 
     table: ClassVar[str] = "oidc-email-trust"

@@ -34,7 +34,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         id: unique on the host, and stable while the problem lasts: `disk/read-only`.
-        kind: the nearest kind. Earlier clients cannot decode new ones.
+        kind: the nearest kind.
         title: what is wrong. It does not name the node, because readers add that.
         reason: the cause and its effects, in sentences.
         since: set by the first report.
@@ -42,6 +42,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     """
 
     id: str
+    # COMPAT(peer 0.5): Released clients cannot decode new kinds.
     kind: ProblemKind
     severity: Severity
     title: str

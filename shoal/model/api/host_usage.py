@@ -53,7 +53,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     """A host's usage.
 
     Disk values are for the state `directory` and, as in `df`, exclude space reserved for root.
-    `file_system` is its mount point; empty before 0.6.
+    `file_system` is its mount point.
 
     `failing_tasks` are running, but their last health check failed. `audit_entries` and
     `inventory_changes` count since the agent started. `images` also reflects copies from other
@@ -62,6 +62,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     """
 
     directory: str = ""
+    # COMPAT(peer 0.5): Empty from an agent before 0.6.
     file_system: str = ""
     disk_bytes: int = 0
     free_disk_bytes: int = 0

@@ -22,6 +22,7 @@ class MissingAnswer(NamedTuple):
 
 
 def missing_answer(notice: str) -> MissingAnswer | None:
-    """Read a notice of a manager of any version; None if it says something else."""
+    """Read a notice of a manager; None if it says something else."""
+    # COMPAT(peer 0.5): Released managers send this sentence, so its wording must stay readable.
     found = _SENTENCE.fullmatch(notice)
     return MissingAnswer(*found.groups()) if found else None

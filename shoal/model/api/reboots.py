@@ -6,10 +6,12 @@ POST   /shoal/v1/reboots             RebootRequest -> RebootStatus, with the new
 POST   /shoal/v1/reboots/cancel      -> RebootStatus
 POST   /shoal/v1/reboots/schedule    RebootRequest with `Cron` -> RebootStatus
 DELETE /shoal/v1/reboots/schedule    -> RebootStatus
-GET    /shoal/v1/machine/reboot      RebootCheck, from the leader to an agent; since 0.5
+GET    /shoal/v1/machine/reboot      RebootCheck, from the leader to an agent
 POST   /shoal/v1/machine/reboot      RebootOrder, likewise; 503 if it is to be sent again
 
 States, phases and selections have the values of `shoal.model.nodes.reboots`.
+
+COMPAT(peer 0.4): Agents before 0.5 lack `GET /shoal/v1/machine/reboot`.
 """
 
 from datetime import datetime

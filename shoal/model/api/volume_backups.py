@@ -98,7 +98,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
         is_busy: a backup is due or running.
         method: how the last backup was taken: `files` or `dump`.
         size: the bytes that the last backup holds; `added` of them were new to the storage.
-        restore_test: None if no schedule covers the volume, or from a manager before 0.4.
+        restore_test: None if no schedule covers the volume.
         awaits_take_over: it is `paused` with all backups, not because it is new.
     """
 
@@ -115,6 +115,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
     method: str = ""
     size: int = 0
     added: int = 0
+    # COMPAT(peer 0.3): Also None from a manager before 0.4.
     restore_test: RestoreTest | None = None
     awaits_take_over: bool = False
 

@@ -19,7 +19,9 @@ BECAME_JOB = "a job, since it exited with status 0; add restart: always to keep 
 class ServiceUptime(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Whether a service has proved to be a server, keyed by service ID.
 
-    A rollout writes it with each service that it creates, so those from before 0.6 have none.
+    A rollout writes it with each service that it creates.
+
+    COMPAT(stored 0.5): Services from before 0.6 have none.
 
     Attributes:
         noted_at: since when the leader sees a task that is about to prove it.

@@ -51,12 +51,13 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
         service: its name in the project; empty if the risk concerns the whole app.
         message: what would happen, and how to avoid it. It never contains secret values.
         id: what a client sends to confirm it; it changes with the risk. Empty in a forecast
-            that needs no confirmation, and from managers before 0.6.
+            that needs no confirmation.
     """
 
     kind: str
     service: str
     message: str
+    # COMPAT(peer 0.5): Empty from managers before 0.6.
     id: str = ""
 
     @property
@@ -65,7 +66,8 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
         return self.id or self.message
 
     def is_among(self, confirmed: Collection[str]) -> bool:
-        """Whether it is accepted. Clients before 0.6 accept a risk by its message."""
+        """Whether it is accepted."""
+        # COMPAT(peer 0.5): Clients before 0.6 accept a risk by its message.
         return self.confirmation in confirmed or self.message in confirmed
 
     @property

@@ -10,5 +10,5 @@ def image_names(spec: ServiceSpec) -> list[str]:
     container = spec.task_template.container_spec or ContainerSpec()
     mounted = (mount.source for mount in container.mounts if mount.type == "image")
     seeds = (image for mount in container.mounts for image in seed_images(mount))
-    # Seeds are labels, in which earlier versions accepted any text.
+    # COMPAT(stored 0.2): Seeds are labels, in which versions before 0.3 accepted any text.
     return list(dict.fromkeys((container.image, *mounted, *filter(is_uploaded, seeds))))

@@ -53,13 +53,14 @@ class ProjectVariables(SwarmJSON, frozen=True, kw_only=True):
         derived: the entries of `.env` that refer to other variables, uninterpolated, in order.
         env_files: the same for each `env_file`. None stands for a name without a value.
         inputs: the values of the variables that those entries refer to.
-        is_complete: set by the manager if the client sends these fields; 0.2 does not.
+        is_complete: set by the manager if the client sends these fields.
     """
 
     stored: Mapping[str, str] = field(default_factory=dict)
     derived: Mapping[str, str] = field(default_factory=dict)
     env_files: Mapping[str, Mapping[str, str | None]] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
+    # COMPAT(peer 0.2): A client of 0.2 does not send these fields.
     is_complete: bool = False
 
 

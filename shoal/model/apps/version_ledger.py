@@ -29,7 +29,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         unproven: the services whose release has not been seen to work.
         awaited: those of them that an Engine API client has changed in this version, or that
             have failed after its deploy. It is deployed once they work.
-        confirmed: services that are behind no longer. Only 0.4 writes it.
+        confirmed: services that are behind no longer.
         untried: the services that needed no task when they got their spec, until it works.
         refuted: those that have failed outside a rollout, and are not in `failed_values` yet.
         is_restored: it has failed only in cron jobs; or it is a rollback that has failed only
@@ -45,6 +45,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
     stale: tuple[str, ...] = ()
     unproven: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
+    # COMPAT(stored 0.4): Only 0.4 writes it.
     confirmed: tuple[str, ...] = ()
     untried: tuple[str, ...] = ()
     refuted: tuple[str, ...] = ()
@@ -74,7 +75,6 @@ class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
         working: by service, a version that has its last spec that worked.
         unanswered: by service, a version whose spec ran but did not respond.
         rolled_back_at: when the last update began whose automatic rollback is accounted for.
-            Only 0.4 writes it.
         judged: the `uid` of the last rollout whose failures are in `failed_values`.
         authors: of values that are no longer stored, but may still run.
     """
@@ -85,12 +85,14 @@ class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
     working: Mapping[str, int] = field(default_factory=dict)
     unanswered: Mapping[str, int] = field(default_factory=dict)
     attempt: Attempt | None = None
+    # COMPAT(stored 0.4): Only 0.4 writes it.
     rolled_back_at: datetime = EPOCH
     judged: str = ""
     failed_values: tuple[str, ...] = ()
     authors: Mapping[str, Author] = field(default_factory=dict)
 
     def knows(self, version: AppVersion) -> bool:
-        """Whether it describes this version. Managers before 0.4 add versions without it."""
+        """Whether it describes this version."""
+        # COMPAT(stored 0.3): Managers before 0.4 add versions without the ledger.
         facts = self.versions.get(version.number)
         return facts is not None and facts.created_at == version.created_at

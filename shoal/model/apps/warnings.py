@@ -1,7 +1,9 @@
 """Notices about a project, and the wire format of warnings, which the user should act on. Pure.
 
-A manager keeps warnings in fields of their own. They travel as notices with a prefix, so that
-older clients show them too. Current clients print them after everything else.
+A manager keeps warnings in fields of their own. Clients print them after everything else.
+
+COMPAT(peer 0.3): They travel as notices with a prefix, so that clients before 0.4 show them
+too.
 """
 
 from collections.abc import Iterable

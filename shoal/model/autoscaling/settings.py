@@ -1,6 +1,7 @@
 """The autoscaling settings of a service, and the labels that store them. Pure.
 
-The labels are under `io.shoal.`, because older managers refuse unknown `shoal.` labels.
+COMPAT(peer 0.2): The labels are under `io.shoal.`, because managers before 0.3 refuse unknown
+`shoal.` labels.
 """
 
 import re

@@ -8,7 +8,10 @@
     GET  /shoal/v1/recreation/later-apps         LaterApps
     POST /shoal/v1/recreation/definition         LostDataRequest -> LaterDefinition
 
-The first route is a host's, and none of an earlier version: it cannot be taken for a restore.
+The first route is a host's.
+
+COMPAT(peer 0.3): No version before 0.4 has the first route, so it cannot be taken for a
+restore.
 """
 
 from collections.abc import Mapping

@@ -1,6 +1,7 @@
 """The labels behind `x-shoal-release`. Pure.
 
-They are under `io.shoal.`, because older managers refuse new labels under `shoal.`.
+COMPAT(peer 0.2): They are under `io.shoal.`, because managers before 0.3 refuse new labels
+under `shoal.`.
 """
 
 from collections.abc import Mapping
@@ -88,7 +89,8 @@ def label_correction(name: str, text: str) -> str:
 
 
 def canary_settings(labels: Mapping[str, str]) -> CanarySettings:
-    """Return the settings. Invalid labels, which older managers accept, are skipped."""
+    """Return the settings. Invalid labels are skipped."""
+    # COMPAT(stored 0.2): Managers before 0.3 accept invalid labels.
     values = {
         field: parse(labels[name])
         for name, (field, parse) in _FIELDS.items()

@@ -1,7 +1,10 @@
 """The Compose key `x-shoal-domain` and its older spelling. Pure.
 
-A loaded document always uses the older spelling, because 0.2 managers accept no other. Each
-file is converted before files are merged, so either spelling overrides the other.
+Each file is converted before files are merged, so either spelling overrides the other.
+
+COMPAT(input 0.2): `x-shoal-host` was the only spelling in 0.2.
+COMPAT(peer 0.2): A loaded document always uses the older spelling, because 0.2 managers accept
+no other.
 """
 
 from collections.abc import Mapping

@@ -20,8 +20,8 @@ from shoal.model.formats.json_names import fold_keys
 T = TypeVar("T")
 _DOCKER_HUB = frozenset({"index.docker.io", "registry-1.docker.io", DEFAULT_DOMAIN})
 _TO_URL_SAFE = str.maketrans("+/", "-_")
+# COMPAT(peer 0.2): A field that versions up to 0.2.0 neither write nor read.
 _BOUND_TO = "boundto"
-"""A field that versions up to 0.2.0 neither write nor read."""
 
 
 class RegistryAuth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -60,7 +60,8 @@ def unbind_auth(header: str, registry: str) -> str:
 
 
 def _stored_fields(header: str) -> dict[str, object]:
-    """Read any JSON object: version 0.1 stored what the client had sent."""
+    """Read any JSON object."""
+    # COMPAT(stored 0.1): 0.1 stored what the client had sent.
     return msgspec.json.decode(base64.urlsafe_b64decode(f"{header}==="), type=dict[str, object])
 
 

@@ -100,7 +100,6 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
         image: the image of Traefik's service.
         pinned_image: the image that this manager's version pins; empty if the settings name
             another source.
-        proxies: None from a manager before 0.4.
         advice: which DNS records a new domain needs.
     """
 
@@ -115,5 +114,6 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     floating_ip: str = ""
     image: str = ""
     pinned_image: str = ""
+    # COMPAT(peer 0.3): None from a manager before 0.4.
     proxies: ProxyStatus | None = None
     advice: str = ""

@@ -1,8 +1,9 @@
 """The configuration that managers send to a node that runs Traefik. Pure.
 
-It is sent as part of the node's secrets, which are sent incrementally, never written to disk,
-and ignored by older agents. Each certificate is a separate secret, so a route change does not
-resend them.
+It is sent as part of the node's secrets, which are sent incrementally and never written to
+disk. Each certificate is a separate secret, so a route change does not resend them.
+
+COMPAT(peer 0.1): Agents of 0.1 ignore these secrets.
 """
 
 import msgspec
@@ -36,8 +37,7 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         certificates: ids of the secrets that each have a `KeyPair`.
         default_certificate: index of the certificate for clients that send no SNI.
         challenges: responses to HTTP-01 challenges, by token.
-        held: URL schemes of the backends whose requests wait for a task to start. Agents before
-            0.3 return 503.
+        held: URL schemes of the backends whose requests wait for a task to start.
         wakes: for the held backends of services that scale to zero, the service that a request
             wakes.
     """
@@ -48,5 +48,6 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[str, ...] = ()
     default_certificate: int | None = None
     challenges: dict[str, str] = {}
+    # COMPAT(peer 0.2): Agents before 0.3 return 503.
     held: dict[str, str] = {}
     wakes: dict[str, ServiceID] = {}

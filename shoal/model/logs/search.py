@@ -25,20 +25,20 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         services: by name; none means all.
-        prefixes: only services whose names start with one; agents before 0.4 ignore it.
+        prefixes: only services whose names start with one.
         task: an id; empty means all.
         also_as_text: lines also match if they contain `pattern` itself.
         level: the minimum severity.
         after: return the oldest lines after this time; if empty, return the newest lines.
         before: all lines are before this time.
         ended: exclude running tasks.
-        whole: send all pages after `after`, each line with its exact bytes. Agents before 0.4
-            ignore this and the next two.
+        whole: send all pages after `after`, each line with its exact bytes.
         tail: earlier lines than this many of each task may be left out.
         skips_archive: leave out the tasks whose containers were removed.
     """
 
     services: frozenset[str] = frozenset()
+    # COMPAT(peer 0.3): Agents before 0.4 ignore it.
     prefixes: tuple[str, ...] = ()
     task: str = ""
     pattern: Annotated[str, msgspec.Meta(max_length=MAX_PATTERN_LENGTH)] = ""
@@ -50,6 +50,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_LIMIT)] = DEFAULT_LIMIT
     follow: bool = False
     ended: bool = False
+    # COMPAT(peer 0.3): Agents before 0.4 ignore this and the next two.
     whole: bool = False
     tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
     skips_archive: bool = False

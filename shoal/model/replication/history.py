@@ -20,13 +20,14 @@ class CopyHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What an agent reports about the age of a copy, beside its `CopyReport`.
 
     Attributes:
-        generation: None while the copy is compared, or if a primary before 0.6 has filled it.
+        generation: None while the copy is compared.
         missed: a generation that this primary lacks, and that the other copy may have.
         prefers_other: this primary has restarted, and the other copy has run throughout. Only
             that one is sure to have the writes since the last generation.
     """
 
     uid: str
+    # COMPAT(stored 0.5): Also None if a primary before 0.6 has filled the copy.
     generation: Generation | None = None
     missed: Generation | None = None
     prefers_other: bool = False
@@ -36,14 +37,14 @@ class KnownHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What the managers remember about one copy.
 
     Attributes:
-        epoch: of the record in the report that this came with. A manager before 0.6 stores
-            later reports without updating this.
+        epoch: of the record in the report that this came with.
         newest: the highest generation that the copy has had or missed.
         is_older: the copy has fallen behind `newest`, and has not caught up yet.
     """
 
     uid: str
     name: str
+    # COMPAT(peer 0.5): A manager before 0.6 stores later reports without updating this.
     epoch: int
     newest: Generation = Generation()
     is_older: bool = False
@@ -72,7 +73,9 @@ class ChosenCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """What a node receives with a volume's record. A manager before 0.6 sends none.
+    """What a node receives with a volume's record.
+
+    COMPAT(peer 0.5): A manager before 0.6 sends none.
 
     Attributes:
         chosen_epoch: that of the `ChosenCopy`, or 0.

@@ -1,7 +1,9 @@
 """Which containers get `/.dockerenv`, and the stored facts that decide it. Pure.
 
-Programs choose their data directory by that file, and containers before 0.6 lacked it. So a
-program must keep seeing what it saw when it wrote its data.
+Programs choose their data directory by that file. So a program must keep seeing what it saw
+when it wrote its data.
+
+COMPAT(stored 0.5): Containers before 0.6 lacked the file.
 """
 
 import re
@@ -15,6 +17,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
 
+# COMPAT(stored 0.5): Services and data from before 0.6 get no such file by default.
 DOCKERENV_LABEL = "shoal.dockerenv"
 """Container label (`true`): Whether the container has
 [`/.dockerenv`](docs/reference/volumes.md#dockerenv-and-older-data) and `/etc/mtab`. By default
@@ -29,11 +32,13 @@ MAX_USERS = 64
 _NAME = re.compile(r"[\w.-]{1,200}", re.ASCII)
 _WITHOUT = "!"
 
+# COMPAT(stored 0.5): Where code has None instead of the users, a release before 0.6 made the
+# volume.
 Users = Mapping[str, bool]
 """The services that have mounted a volume, and whether each had `/.dockerenv` then.
 
-A new volume has none. Where code has None instead, an earlier release made the volume. A host
-path has users too, and stands among volumes under its absolute name.
+A new volume has none. A host path has users too, and stands among volumes under its absolute
+name.
 """
 
 

@@ -1,8 +1,10 @@
 """Fixed addresses and interface settings of a service on a network. Pure.
 
 Service specs have no fields for them, so they are driver options of the network attachment,
-named like Compose's keys: `shoal.ipv4_address=172.20.0.53`. Readers skip invalid values, which
-versions before 0.3 stored unchecked.
+named like Compose's keys: `shoal.ipv4_address=172.20.0.53`.
+
+COMPAT(stored 0.2): Versions before 0.3 stored these options unchecked, so readers skip invalid
+values.
 """
 
 import hashlib

@@ -10,10 +10,13 @@ from shoal.model.objects import KeyedObject
 
 
 class RebalancedServices(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The services that `shoal deploy` has deployed since version 0.4, keyed by app.
+    """The services that `shoal deploy` has deployed, keyed by app.
 
-    They are rebalanced by default. A label would make an unchanged deploy a change.
-    An upgrade alone therefore moves nothing. A later `docker stack deploy` leaves the record.
+    They are rebalanced by default. A label would make an unchanged deploy a change. A later
+    `docker stack deploy` leaves the record.
+
+    COMPAT(stored 0.3): Services from before 0.4 have no record, so an upgrade alone moves
+    nothing.
     """
 
     table = "app-rebalancing"

@@ -1,7 +1,7 @@
 """Validate an update, tolerating invalid stored fields that it leaves unchanged. Pure.
 
-An earlier version may have stored a value that this one refuses. Users must still be able to
-scale that service and update its image.
+COMPAT(stored 0.5): An earlier version may have stored a value that this one refuses. Users must
+still be able to scale that service and update its image.
 """
 
 from collections.abc import Callable

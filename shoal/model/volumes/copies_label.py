@@ -1,8 +1,10 @@
 """Reads `shoal.volumes.copies`, the volume label that asks for a replicated volume. Pure.
 
 The label only creates a volume that exists on no node. From then on the volume's record
-decides, whatever the label says. Earlier versions stored any volume label, so the readers take
-a label that cannot be honoured as absent; the managers refuse it in new specs.
+decides, whatever the label says.
+
+COMPAT(stored 0.2): Versions before 0.3 stored any volume label, so the readers take a label
+that cannot be honoured as absent; the managers refuse it in new specs.
 """
 
 import re

@@ -34,7 +34,9 @@ class TaskVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """Additional volume details that agents report since version 0.3.
+    """Additional volume details that agents report.
+
+    COMPAT(peer 0.2): Agents before 0.3 report none.
 
     Attributes:
         host_mounts: the volumes backed by a directory or device of the host.
@@ -62,7 +64,10 @@ class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class NodeVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's last volume report, keyed by node ID. Older agents send none."""
+    """A node's last volume report, keyed by node ID.
+
+    COMPAT(peer 0.1): Agents of 0.1 send none.
+    """
 
     table = "node-volumes"
     report: VolumeReport = VolumeReport()

@@ -24,11 +24,10 @@ DOUBT = "doubt"
 """The tag that says why a snapshot may be inconsistent, or lacks data."""
 MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
 """The tags of a member's volume, which a restore before the first deploy cannot recognize."""
+# COMPAT(peer 0.3): Without the usual tags, versions before 0.4 neither list that snapshot nor
+# delete it.
 PART, OTHER_FILES = "part", "other-files"
-"""A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`.
-
-Without the usual tags, earlier versions neither list that snapshot nor delete it.
-"""
+"""A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`."""
 AFTER_DUMP = "after-dump"
 """If those files change during the dump, a later snapshot has the dump's ID in this tag."""
 

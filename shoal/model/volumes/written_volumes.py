@@ -27,10 +27,13 @@ class ImageVolume(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AppImageVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Exists once `shoal deploy` of version 0.5 has deployed an app; keyed by app.
+    """Exists once `shoal deploy` has deployed an app; keyed by app.
 
-    Only then do written anonymous volumes pin the app's services, so an upgrade changes
-    nothing. A label would make an unchanged deploy a change.
+    Only then do written anonymous volumes pin the app's services. A label would make an
+    unchanged deploy a change.
+
+    COMPAT(stored 0.4): Apps that were last deployed before 0.5 have none, so an upgrade changes
+    nothing.
 
     Attributes:
         announced: the volumes that a deploy has printed its notice about.

@@ -68,7 +68,7 @@ class ManagerCaches:
         endpoint = self._images.other_hosts.endpoint(step.address)
         async with open_session() as session:
             connection = Connection(session, (endpoint,), self._images.registries)
-            # A host of version 0.2.0 serves nothing without this request.
+            # COMPAT(peer 0.2): A host of version 0.2.0 serves nothing without this request.
             allow = Request(path=BUILD_STEP_ALLOW.path(digest=step.manifest))
             async with connection.ask(allow):
                 source = RepositorySource(Repository(reference, connection), reference)

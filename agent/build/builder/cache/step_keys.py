@@ -1,8 +1,9 @@
 """Build cache keys, equal on every host for the same step on the same image.
 
 `cache_key` covers the inputs of a step, and is stored in the step's history entry. Every kind
-of cache compares it: local images, other managers, `--cache-from`. Images of versions before
-0.3 have none, so they never match.
+of cache compares it: local images, other managers, `--cache-from`.
+
+COMPAT(stored 0.2): Images of versions before 0.3 have no `cache_key`, so they never match.
 """
 
 import hashlib

@@ -20,7 +20,8 @@ UNCONFINED = "unconfined"
 _DOCKER_PROFILE = "docker-default"
 _LOAD_SECONDS = 60
 
-# In containers that Shoal 0.3 started, this profile may be stacked on crun's (`//&`).
+# COMPAT(stored 0.3): In containers that Shoal 0.3 started, this profile may be stacked on
+# crun's (`//&`).
 _PROFILE = """
 profile NAME flags=(attach_disconnected,mediate_deleted) {
   capability,

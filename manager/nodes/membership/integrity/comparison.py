@@ -74,7 +74,10 @@ class Comparison(Struct, frozen=True, kw_only=True):
 
 
 class Copies:
-    """Compares the copies. A voter that is down, or of an earlier version, has no vote."""
+    """Compares the copies. A voter that is down has no vote.
+
+    COMPAT(peer 0.4): A voter before 0.5 has none either.
+    """
 
     def __init__(self, kv: HashedKV, me: NodeID, ask: AskPeer, origin: Origin) -> None:
         self._kv = kv

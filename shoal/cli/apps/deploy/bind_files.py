@@ -141,6 +141,7 @@ class BindFiles:
         try:
             return await self._client.call("POST", path, list[BindRoot], body=request)
         except UnknownRoute as error:
+            # COMPAT(peer 0.2): A manager before 0.3 lacks the route.
             if not sources:
                 return []
             raise FailedPrecondition(

@@ -118,7 +118,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="[SERVICE=]DOMAIN",
         help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
     )
-    add_list("--host", dest="domain", help=argparse.SUPPRESS)  # the older spelling
+    # COMPAT(input 0.2): The spelling of 0.2.
+    add_list("--host", dest="domain", help=argparse.SUPPRESS)
     add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
     add("--review", metavar="NAME", help="deploy a separate copy, with its own URL and data")
     add(
@@ -261,7 +262,9 @@ async def _prepared(project: Project, client: Client, options: DeployOptions) ->
 
 
 def _release_feature(project: Project, options: DeployOptions) -> str:
-    """Return a flag that an older manager would ignore, or a key that it would call unknown."""
+    """Return the flag or key for a canary or for autoscaling that the deploy uses, or ""."""
+    # COMPAT(peer 0.2): A manager before 0.3 would ignore these flags, and call these keys
+    # unknown.
     if options.canary.holds:
         return "--preview" if options.canary.preview else "--canary"
     used = (key for service in project.services.values() for key in service)

@@ -13,6 +13,7 @@ from shoal.model.volumes.copies_label import wants_copies
 async def check_manager_replicates(client: Client, project: Project) -> None:
     if not any(wants_copies({COPIES: str(value)}) for value in _label_values(project.document)):
         return
+    # COMPAT(peer 0.2): A manager before 0.3 would ignore the label.
     try:
         await client.send("GET", REPLICATED_VOLUME_LIST.path())
     except (UnknownRoute, PermissionDenied) as error:  # unknown routes are for admins

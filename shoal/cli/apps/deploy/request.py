@@ -75,6 +75,7 @@ async def check_file_support(
         for path, local in request.file_modes.items()
         if local.owner is not None and not local.mode & stat.S_IROTH
     ]
+    # COMPAT(peer 0.5): Managers before 0.6 ignore the files' owners.
     if private and not await has_release(client, "0.6"):
         warn(
             f"warning: {client.url} runs a Shoal before 0.6, which mounts"

@@ -70,7 +70,8 @@ class ReviewDeploy:
                 "POST", path, ReviewClaim, body=replace(request, dry_run=True)
             )
         except (UnknownRoute, PermissionDenied):
-            await list_reviews(client, folder.name)  # an older manager gets a clear message
+            # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
+            await list_reviews(client, folder.name)
             raise
         client.headers[REVIEW_HEADER] = review_header(folder.name, request.name)
         return cls(client, folder, request, plan)

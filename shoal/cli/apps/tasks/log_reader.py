@@ -59,7 +59,8 @@ async def search_logs(
     words = [*query, ("whole", "1"), ("limit", str(MAX_LIMIT))]
     if not follow:
         asked = ""
-        while after != asked:  # a manager before 0.4 sends one page for each request
+        # COMPAT(peer 0.3): A manager before 0.4 sends one page for each request.
+        while after != asked:
             asked = after
             async for page in _pages(client, [*words, ("after", asked)]):
                 after = page.next
@@ -81,7 +82,8 @@ async def search_logs(
 async def _follow_on_old_manager(
     client: Client, query: Sequence[tuple[str, str]], after: str
 ) -> AsyncIterator[LogPage]:
-    """Before 0.4, a follower begins with the last lines, of which some were read already."""
+    # COMPAT(peer 0.3): Before 0.4, a follower begins with the last lines, of which some were
+    # read already.
     async for page in search_logs(client, query, after, follow=False):
         after = page.lines[-1].time if page.lines else after
         yield page

@@ -157,7 +157,9 @@ async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
     printer = _LogPrinter(client, Target([], rest if "." in rest else ""), [], arguments)
     selections = [("service", service_name(app, name) if name else app)]
     for selection in selections if name else (*selections, ("app", app)):
-        with suppress(NotFound):  # it is hidden from this user, or the manager is older
+        # COMPAT(peer 0.1): A manager of 0.1 answers 404, as any does if the app is hidden from
+        # this user.
+        with suppress(NotFound):
             await printer.print_logs([selection, ("ended", "1")])
             is_filtered = (
                 arguments.since or arguments.until or arguments.grep or arguments.level

@@ -31,7 +31,7 @@ ls "$1" 2>/dev/null; exit 0
 _BUILD_TOOLS = ("python3-venv", "debian-archive-keyring", "ca-certificates")
 # $1: the cache's directory, $2: the wheel's name, then the flags. The wheel is standard input.
 # The work is done there because /tmp may be small, or mounted with noexec.
-# The wheel of a cluster that runs 0.3.0 has no lock.
+# COMPAT(peer 0.3): The wheel of a cluster that runs 0.3.0 has no lock.
 _BUILD = """
 set -e; umask 022; target=$1; work=$1/build; wheel=$work/$2; shift 2
 rm -rf "$work"; mkdir -p "$work/tmp"; trap 'rm -rf "$work"' EXIT; trap 'exit 1' HUP PIPE TERM

@@ -69,7 +69,8 @@ def _installed_from() -> Path | None:
 
 
 def _control_file(path: Path) -> bytes:
-    """Return the control file, or nothing if it is compressed with zstd, as in 0.2."""
+    """Return the control file, or nothing if it is compressed with zstd."""
+    # COMPAT(input 0.2): The packages of 0.2 have such a file.
     members: dict[str, tuple[int, int]] = {}
     total = path.stat().st_size
     with path.open("rb") as file:

@@ -1,6 +1,6 @@
 """The label behind `x-shoal-cluster`. Pure.
 
-It is under `io.shoal.`, because older managers refuse new labels under `shoal.`.
+COMPAT(peer 0.3): It is under `io.shoal.`, because managers before 0.4 refuse it under `shoal.`.
 """
 
 import re
