@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from agent.cluster.host_replication import HostReplication
-from agent.cluster.node_lifecycle import HostCluster
-from agent.cluster.running_node_factory import ClusterAgentFactory
+from agent.cluster.node_lifecycle import NodeLifecycle
+from agent.cluster.running_node_factory import RunningNodeFactory
 from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_at_shutdown, spare_seconds
 from agent.floating_ip.task_controller import await_handover
@@ -33,8 +33,8 @@ def exit_after(seconds: float) -> None:
 
 
 async def shut_down(
-    nodes: ClusterAgentFactory,
-    membership: HostCluster,
+    nodes: RunningNodeFactory,
+    membership: NodeLifecycle,
     engine: Engine,
     supervisor: SupervisorClient | None,
     stop: Callable[[float], Awaitable[None]],

@@ -34,8 +34,8 @@ from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.machine.reboot import find_obstacle, reboot_machine
 from agent.cluster.manager_contacts import ManagerContacts
 from agent.cluster.network_endpoints import HostNetworkEndpoints
-from agent.cluster.node_lifecycle import HostCluster
-from agent.cluster.running_node_factory import ClusterAgentFactory, NodeHost
+from agent.cluster.node_lifecycle import NodeLifecycle
+from agent.cluster.running_node_factory import NodeHost, RunningNodeFactory
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
 from agent.engine.engine import Engine, EngineLinks, EngineSettings
@@ -87,8 +87,8 @@ class AgentParts(msgspec.Struct, frozen=True, kw_only=True):
     images: ImageStore
     network: HostNetwork
     engine: Engine
-    nodes: ClusterAgentFactory
-    membership: HostCluster
+    nodes: RunningNodeFactory
+    membership: NodeLifecycle
     endpoints: HostNetworkEndpoints
     gateway: ClusterGateway
     builds: Builds
@@ -118,10 +118,10 @@ async def build_agent(
     endpoints = HostNetworkEndpoints(node, network.wait_for_network)
     links = _engine_links(node, files, loops, discovery, endpoints)
     engine = await _start_engine(config, settings, runtimes, images, network, links, stack)
-    nodes = ClusterAgentFactory(
+    nodes = RunningNodeFactory(
         NodeHost(config, engine, images, network, mesh, files, changed, loops.run, clock)
     )
-    membership = HostCluster(config.host, supervisor, mesh, node, nodes, loops.run, clock)
+    membership = NodeLifecycle(config.host, supervisor, mesh, node, nodes, loops.run, clock)
     await membership.restore()
     await engine.managed_plugins.open(plugin_settings(config, settings), images, stack)
     await _adopt_containers(engine, dns, images, nodes.replication)
@@ -182,7 +182,7 @@ def _engine_links(
 
 
 def _gateway(
-    config: AgentConfig, membership: HostCluster, commands: JoinAndLeave, images: ImageStore
+    config: AgentConfig, membership: NodeLifecycle, commands: JoinAndLeave, images: ImageStore
 ) -> ClusterGateway:
     """Return the way to this host's manager, which also decides about image names."""
     why_no_quorum = ManagerContacts(membership).why_no_quorum
@@ -193,8 +193,8 @@ def _gateway(
 
 def _node_handlers(
     config: AgentConfig,
-    nodes: ClusterAgentFactory,
-    membership: HostCluster,
+    nodes: RunningNodeFactory,
+    membership: NodeLifecycle,
     commands: JoinAndLeave,
     gateway: ClusterGateway,
 ) -> tuple[object, ...]:

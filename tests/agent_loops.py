@@ -7,7 +7,7 @@ thread count only with `asyncio.to_thread`.
 
 LOOPS = {
     # -- of the host
-    "membership": "HostCluster.run HostCluster._run_node Worker.run",
+    "membership": "NodeLifecycle.run NodeLifecycle._run_node Worker.run",
     "replicated volumes": "NodeCopies.run Replicator._turn LinkWatch._watch",
     "room for copies": "HostReplication.watch_capacity HostReplication._check_capacity",
     "state files": "StateFiles.run",
@@ -39,12 +39,12 @@ LOOPS = {
     "mesh kernel events": "watch_kernel.<locals>.watch",
     "mesh paths": "PathKeeper._keep PathKeeper._follow_addresses",
     # -- of the node
-    "session": "ClusterAgent._keep_session Session._apply_received Session._send_messages",
+    "session": "RunningNode._keep_session Session._apply_received Session._send_messages",
     "certificate renewal": "RenewalLoop.renew",
     "clock": "ClockWatch.run ClockWatch._is_confirmed",
     "admission": "record_admission",
     "gRPC watch": "watch_grpc _completes_a_call",
-    "role": "HostCluster._follow_role LocalManager.start",
+    "role": "NodeLifecycle._follow_role LocalManager.start",
     "identity on disk": "IdentityStore.load",
     "journal": "Worker._keep_journal Worker._save",
     "cluster network": "Worker._keep_network",

@@ -19,7 +19,7 @@ import structlog
 from aiohttp import web
 
 from agent.cluster.join_and_leave import JoinRequest
-from agent.cluster.node_facts import NodeMembership
+from agent.cluster.node_facts import NodeFacts
 from agent.cluster.tasks.image_fetching import NodeImages
 from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
@@ -88,8 +88,8 @@ class MembershipCommands(Protocol):
     async def leave(self, *, force: bool) -> None: ...
 
 
-class Membership(NodeMembership, Protocol):
-    """This host's cluster membership state; implemented by `HostCluster`."""
+class Membership(NodeFacts, Protocol):
+    """This host's cluster membership state; implemented by `NodeLifecycle`."""
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         """Update the manager list; `incarnation` is the sending manager's, or 0."""

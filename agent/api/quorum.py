@@ -6,7 +6,7 @@ from aiohttp import web
 
 from agent.api.cluster import ClusterGateway
 from agent.cluster.manager_contacts import ManagerContacts
-from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.node_lifecycle import NodeLifecycle
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers
@@ -24,7 +24,7 @@ from shoal.model.store_health import store_damage
 class QuorumHandlers:
     """Tells `shoal cluster recover` which managers are left, and how new their stores are."""
 
-    def __init__(self, membership: HostCluster, gateway: ClusterGateway) -> None:
+    def __init__(self, membership: NodeLifecycle, gateway: ClusterGateway) -> None:
         self._membership = membership
         self._gateway = gateway
         self._contacts = ManagerContacts(membership)

@@ -7,7 +7,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from agent.cluster.join_and_leave import JoinAndLeave
-from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.node_lifecycle import NodeLifecycle
 from agent.cluster.tasks.task_journal import Journal
 from agent.engine.engine import Engine
 from agent.engine.tasks import task_volumes
@@ -30,7 +30,7 @@ class RestoreHandlers:
 
     def __init__(
         self,
-        membership: HostCluster,
+        membership: NodeLifecycle,
         commands: JoinAndLeave,
         engine: Engine,
         manager_socket: Path,

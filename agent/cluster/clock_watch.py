@@ -40,7 +40,7 @@ def judge(skews: Sequence[ClockSkew]) -> ClockSkew | None:
 
 
 class Managers(Protocol):
-    """Implemented by `ClusterAgent`."""
+    """Implemented by `RunningNode`."""
 
     def manager_addresses(self) -> Sequence[str]: ...
 

@@ -1,12 +1,12 @@
 """The node that this host is at the moment, for the parts that are built before its cluster.
 
-`agent.wiring` builds it first, and only `HostCluster` changes it.
+`agent.wiring` builds it first, and only `NodeLifecycle` changes it.
 """
 
 import asyncio
 
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from agent.cluster.tasks.image_fetching import NodeImages
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments
@@ -20,12 +20,12 @@ class CurrentNode:
     """Has an `agent` and an `identity` while this host is in a cluster."""
 
     def __init__(self) -> None:
-        self.agent: ClusterAgent | None = None
+        self.agent: RunningNode | None = None
         self.identity: CurrentIdentity | None = None
         self.next_assignments = asyncio.Event()
         self._attachments: AttachmentClient | None = None
 
-    def begin(self, identity: CurrentIdentity, agent: ClusterAgent) -> None:
+    def begin(self, identity: CurrentIdentity, agent: RunningNode) -> None:
         self.identity, self.agent = identity, agent
         self._attachments = AttachmentClient(identity, agent.manager_addresses)
 

@@ -8,7 +8,7 @@ import msgspec
 from agent.cluster.leave_calls import leave_managers
 from agent.cluster.local_manager import check_force_new_cluster, check_restore_in_place
 from agent.cluster.mesh_entry import entered_mesh
-from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.node_lifecycle import NodeLifecycle
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
 from shoal.common.cluster.join_client import Joined, JoiningHost, MeshRequired, has_mesh, join
@@ -70,7 +70,7 @@ class JoinAndLeave:
     def __init__(
         self,
         config: HostConfig,
-        cluster: HostCluster,
+        cluster: NodeLifecycle,
         detach_all: Callable[[], Awaitable[None]],
         check_data_path: Callable[[Sequence[str]], Awaitable[None]],
     ) -> None:

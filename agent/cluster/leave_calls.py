@@ -5,7 +5,7 @@ import asyncio
 import structlog
 
 from agent.cluster.manager_calls import ask_in_turn
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from proto import dispatcher_pb2, dispatcher_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.pki.identity import CurrentIdentity, Identity
@@ -16,7 +16,7 @@ _log = structlog.get_logger(__name__)
 LEAVE_SECONDS = 10.0
 
 
-async def leave_managers(agent: ClusterAgent, identity: Identity) -> None:
+async def leave_managers(agent: RunningNode, identity: Identity) -> None:
     """Remove this host's etcd member; if the others refuse, `--force` leaves anyway."""
     for address in agent.manager_addresses():
         try:
@@ -32,7 +32,7 @@ async def leave_managers(agent: ClusterAgent, identity: Identity) -> None:
             return
 
 
-async def announce_leave(agent: ClusterAgent, current: CurrentIdentity) -> None:
+async def announce_leave(agent: RunningNode, current: CurrentIdentity) -> None:
     """Notify the managers that this node is leaving, so they need not wait for it."""
     try:
         async with asyncio.timeout(LEAVE_SECONDS):

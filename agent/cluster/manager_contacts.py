@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from agent.cluster.node_facts import NodeMembership
+from agent.cluster.node_facts import NodeFacts
 from agent.mesh.host_mesh import Mesh
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_headers
@@ -32,8 +32,8 @@ _ANSWER_BYTES = 1 << 20
 _OK = 200
 
 
-class Membership(NodeMembership, Protocol):
-    """This host's place in its cluster; implemented by `HostCluster`."""
+class Membership(NodeFacts, Protocol):
+    """This host's place in its cluster; implemented by `NodeLifecycle`."""
 
     mesh: Mesh
 

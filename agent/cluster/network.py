@@ -1,6 +1,7 @@
 """Translates assignments for the host's network: mesh, cluster networks and published ports.
 
-Implements `agent.cluster.tasks.worker.ClusterNetwork` with `agent.network.host_network.HostNetwork`.
+Implements `agent.cluster.tasks.worker.ClusterNetwork` with
+`agent.network.host_network.HostNetwork`.
 """
 
 from typing import cast
@@ -11,7 +12,7 @@ from shoal.model.assignment import Assignments, IngressSet, MeshPart
 from shoal.model.ids import NodeID
 
 
-class HostClusterNetwork:
+class NodeLifecycleNetwork:
     """The cluster's network on this host; other hosts' packets arrive at `underlay`.
 
     `underlay_mtu` is given for the WireGuard mesh, whose device may be missing for a while.

@@ -21,7 +21,7 @@ _RELEASE_SECONDS = 10.0
 
 
 class Cluster(Protocol):
-    """The part of `HostCluster` that is used here."""
+    """The part of `NodeLifecycle` that is used here."""
 
     async def attach_network(self, wanted: AttachRequest) -> Attachment: ...
 

@@ -2,19 +2,19 @@
 
 from typing import Protocol
 
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import CurrentIdentity
 
 
-class NodeMembership(Protocol):
-    """Whether this host is in a cluster, and as which node. Implemented by `HostCluster`."""
+class NodeFacts(Protocol):
+    """Whether this host is in a cluster, and as which node. Implemented by `NodeLifecycle`."""
 
     @property
     def config(self) -> HostConfig: ...
 
     @property
-    def agent(self) -> ClusterAgent | None: ...
+    def agent(self) -> RunningNode | None: ...
 
     @property
     def identity(self) -> CurrentIdentity | None: ...

@@ -1,6 +1,6 @@
 """This host as a node: its identity, its session with the managers, and its role.
 
-Owns the identity on disk, and gives `CurrentNode` a `ClusterAgent` while the host has one.
+Owns the identity on disk, and gives `CurrentNode` a `RunningNode` while the host has one.
 `agent.cluster.join_and_leave` creates and removes that identity.
 """
 
@@ -21,7 +21,7 @@ from agent.cluster.leave_calls import announce_leave
 from agent.cluster.local_manager import LocalManager
 from agent.cluster.machine.admission import MachineAdmission
 from agent.cluster.manager_contacts import ManagerContacts
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from agent.cluster.tasks.task_journal import Journal
 from agent.loops import Loop, RunLoop
 from agent.mesh.host_mesh import Mesh
@@ -56,7 +56,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Nodes(Protocol):
-    """What this host does as a node. Implemented by `ClusterAgentFactory`."""
+    """What this host does as a node. Implemented by `RunningNodeFactory`."""
 
     def make(
         self,
@@ -65,7 +65,7 @@ class Nodes(Protocol):
         managers: Sequence[ManagerAddress],
         on_assignments: Callable[[Assignments], None],
         on_admission: Callable[[bool], None],
-    ) -> ClusterAgent:
+    ) -> RunningNode:
         """Return the agent for the cluster that the identity belongs to."""
         ...
 
@@ -90,7 +90,7 @@ class Nodes(Protocol):
         ...
 
 
-class HostCluster:
+class NodeLifecycle:
     """This host's membership in a cluster, if it is in one."""
 
     def __init__(
@@ -130,7 +130,7 @@ class HostCluster:
         return advertise.with_advertised_addresses(self._config)
 
     @property
-    def agent(self) -> ClusterAgent | None:
+    def agent(self) -> RunningNode | None:
         """The node's session and tasks; None while this host is in no cluster."""
         return self.node.agent
 
@@ -210,7 +210,7 @@ class HostCluster:
             self._ended.set()
 
     async def _run_until_refused(
-        self, agent: ClusterAgent, current: CurrentIdentity, renewal: RenewalLoop
+        self, agent: RunningNode, current: CurrentIdentity, renewal: RenewalLoop
     ) -> None:
         admission = self._admission = self._new_admission()
         problems = HostProblems(self._config.run)
@@ -239,7 +239,7 @@ class HostCluster:
         return MachineAdmission(self._config, ManagerContacts(self).ask)
 
     async def _step_down(
-        self, agent: ClusterAgent, current: CurrentIdentity, refusal: ClusterError
+        self, agent: RunningNode, current: CurrentIdentity, refusal: ClusterError
     ) -> None:
         """Stop what a removed node, or a copy of a node, must not do. Its data stays.
 
@@ -305,7 +305,7 @@ class HostCluster:
             self._renewal.force()
 
     async def _follow_role(
-        self, agent: ClusterAgent, current: CurrentIdentity, admission: MachineAdmission
+        self, agent: RunningNode, current: CurrentIdentity, admission: MachineAdmission
     ) -> None:
         """Start or stop the local manager whenever the certificate's role changes."""
         if current.get().role is Role.MANAGER and agent.knows_other_managers:

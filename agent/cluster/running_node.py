@@ -1,6 +1,6 @@
 """This host as a running node: keeps a session with a manager and runs the assigned tasks.
 
-`agent.cluster.node_lifecycle` creates a `ClusterAgent` once the host has an identity, calls
+`agent.cluster.node_lifecycle` creates a `RunningNode` once the host has an identity, calls
 `restore` before the engine adopts containers, runs `run`, and drops it after `leave`. Without a
 reachable manager, tasks keep running from the journal.
 """
@@ -91,7 +91,7 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeLinks(msgspec.Struct, frozen=True, kw_only=True):
-    """What a `ClusterAgent` needs from its host.
+    """What a `RunningNode` needs from its host.
 
     Attributes:
         connect: connects to a manager.
@@ -115,7 +115,7 @@ class NodeLinks(msgspec.Struct, frozen=True, kw_only=True):
     run_loop: RunLoop
 
 
-class ClusterAgent:
+class RunningNode:
     """Keeps this node's session with a manager, and runs the tasks assigned to it.
 
     Args:

@@ -1,4 +1,4 @@
-"""Builds a `ClusterAgent` for `host_cluster` from this host's engine, images and network."""
+"""Builds a `RunningNode` for `node_lifecycle` from this host's engine, images and network."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.machine.description import MachineDescriber
-from agent.cluster.network import HostClusterNetwork
+from agent.cluster.network import NodeLifecycleNetwork
 from agent.cluster.node_description import NodeDescriber
-from agent.cluster.running_node import ClusterAgent, NodeLinks
+from agent.cluster.running_node import NodeLinks, RunningNode
 from agent.cluster.session.manager_session import Description
 from agent.cluster.session.status_report import Reports
 from agent.cluster.session.stream import connect_to_manager
@@ -71,8 +71,8 @@ class NodeHost(Struct, frozen=True):
     clock: Clock
 
 
-class ClusterAgentFactory:
-    """Makes a `ClusterAgent` each time this host joins a cluster. Implements `Nodes`."""
+class RunningNodeFactory:
+    """Makes a `RunningNode` each time this host joins a cluster. Implements `Nodes`."""
 
     def __init__(self, host: NodeHost) -> None:
         config = self._config = host.config
@@ -93,7 +93,7 @@ class ClusterAgentFactory:
         managers: Sequence[ManagerAddress],
         on_assignments: Callable[[Assignments], None],
         on_admission: Callable[[bool], None],
-    ) -> ClusterAgent:
+    ) -> RunningNode:
         in_memory_secrets = InMemorySecrets(
             Credentials(), SecretsAndConfigs(self._config.run / "payloads")
         )
@@ -141,7 +141,7 @@ class ClusterAgentFactory:
             images=images,
             run_loop=self._run_loop,
         )
-        agent: ClusterAgent = ClusterAgent(current, worker, managers, links, self._rng)
+        agent: RunningNode = RunningNode(current, worker, managers, links, self._rng)
         self.replication.join(host, current)
         return agent
 
@@ -171,7 +171,7 @@ class ClusterAgentFactory:
         self,
         proxies: ProxyTasks,
         controllers: EngineControllers,
-        agent: Callable[[], ClusterAgent],
+        agent: Callable[[], RunningNode],
     ) -> KeepalivedControllers:
         return KeepalivedControllers(
             host=self.floating,
@@ -192,6 +192,6 @@ class ClusterAgentFactory:
             histories=self.replication.histories(),
         )
 
-    def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
+    def _cluster_network(self, host: HostConfig, node: NodeID) -> NodeLifecycleNetwork:
         mtu = MESH_MTU if mesh_address(host) else 0
-        return HostClusterNetwork(self._network, host.direct(host.data_path), node, mtu)
+        return NodeLifecycleNetwork(self._network, host.direct(host.data_path), node, mtu)

@@ -61,7 +61,8 @@ async def await_handover(host: FloatingHost) -> None:
 class KeepalivedControllers(msgspec.Struct, frozen=True, kw_only=True):
     """Provides controllers for keepalived's tasks, and delegates other tasks to `others`.
 
-    Implements `agent.cluster.tasks.worker.Controllers`. `lock` guards the host's files and address.
+    Implements `agent.cluster.tasks.worker.Controllers`. `lock` guards the host's files and
+    address.
     """
 
     host: FloatingHost

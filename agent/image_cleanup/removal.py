@@ -26,7 +26,7 @@ Removed = tuple[tuple[str, str], ...]
 
 
 class ImageRemoval:
-    """Removes images from the store; `agent.images.on_disk.removal` decides what that includes."""
+    """Removes images from the store; `agent.images.on_disk.removal` decides what goes."""
 
     def __init__(self, store: ImageStore, events: EventBus) -> None:
         self._store = store

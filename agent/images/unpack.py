@@ -3,8 +3,8 @@
 Archives are not trusted. Before that process reads a header, it confines itself to the target
 directory (chroot, own mount and network namespaces, few capabilities, resource limits). It
 rejects paths that escape and content that exceeds the limits. Whiteouts become character
-devices 0/0, opaque directories get overlay's attribute. `agent.images.on_disk.layers` checks the diff
-id, syncs and publishes.
+devices 0/0, opaque directories get overlay's attribute. `agent.images.on_disk.layers` checks
+the diff id, syncs and publishes.
 
 It imports no library, because it must start fast and nothing can be imported after chroot:
 

@@ -1,8 +1,9 @@
 """Runs one task on this host: executes the state machine's steps and reports status.
 
-`agent.cluster.tasks.worker` starts one coroutine per task. A new desired state interrupts the current
-step only if that step is no longer needed (an image pull, waiting for exit). An unexpected
-error is logged with its traceback. It fails only its own task, unless its container runs.
+`agent.cluster.tasks.worker` starts one coroutine per task. A new desired state interrupts the
+current step only if that step is no longer needed (an image pull, waiting for exit). An
+unexpected error is logged with its traceback. It fails only its own task, unless its container
+runs.
 """
 
 import asyncio

@@ -47,7 +47,7 @@ def _check_free(port: int) -> None:
 
 
 class ListenerState:
-    """Where this manager listens, or why it cannot; `manager.api.gateway.listener` reports it."""
+    """Where this manager listens, or why it cannot; the gateway's `listener` reports it."""
 
     def __init__(self) -> None:
         self.host = ""

@@ -1,8 +1,8 @@
 """The CA's gRPC service: issues certificates to nodes that have already joined.
 
 The caller is identified by its certificate. Its role and addresses come from the store, so a
-changed role takes effect with the next renewal. `manager.daemon.active_manager` adds the service to
-its gRPC server, with the permissions in `ACCESS`.
+changed role takes effect with the next renewal. `manager.daemon.active_manager` adds the
+service to its gRPC server, with the permissions in `ACCESS`.
 """
 
 from typing import Any

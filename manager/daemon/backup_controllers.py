@@ -1,4 +1,4 @@
-"""Builds the controllers of backups for `manager.daemon.controller_table`. They import their code late."""
+"""Builds the controllers of backups for `controller_table`. They import their code late."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,8 +1,8 @@
 """The table of all controllers. `manager.orchestration.controller_runner` explains the columns.
 
 No controller's failure ends the leadership: it is logged and retried without limit. Only the
-control loop and `reset_grace` make a leader resign (`manager.daemon.wiring`). One row is `critical`
-and stops the whole manager.
+control loop and `reset_grace` make a leader resign (`manager.daemon.wiring`). One row is
+`critical` and stops the whole manager.
 """
 
 from collections.abc import Sequence

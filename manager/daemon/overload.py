@@ -17,7 +17,7 @@ from manager.store.keys import RESTARTING_KEY
 from manager.store.kv import KV
 from manager.store.lease import SHORT_TTL
 from manager.store.memory import Memory
-from manager.store.single_manager import SoleWriter
+from manager.store.single_manager import SingleManager
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Group
@@ -51,7 +51,7 @@ class Steadiness:
         self._me = me
         self._started = math.inf  # the stalls of the startup do not count
         self._unstored: asyncio.Queue[LeaderLoss] = asyncio.Queue()
-        self._is_sole_manager = SoleWriter(memory, me)
+        self._is_sole_manager = SingleManager(memory, me)
 
     def is_sole_manager(self) -> bool:
         return self._is_sole_manager()

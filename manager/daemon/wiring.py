@@ -1,7 +1,7 @@
 """Connects the parts of a manager. The product and all tests use this wiring.
 
-Everything outside the process comes in through `Environment`. `manager.daemon.active_manager` supplies
-the real one and adds the gRPC and join servers.
+Everything outside the process comes in through `Environment`. `manager.daemon.active_manager`
+supplies the real one and adds the gRPC and join servers.
 """
 
 import asyncio
@@ -76,7 +76,7 @@ from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.single_manager import SoleWriter
+from manager.store.single_manager import SingleManager
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.clock import Clock, monotonic
 from shoal.common.host.config import HostConfig
@@ -178,7 +178,7 @@ class ManagerParts:
         self.keep_running = LoopSupervisor(rng).keep_running
         self.feed = Feed(kv, memory, rng)
         self.barrier = barrier = blueprint.barrier(
-            kv, memory.wait_for, SoleWriter(memory, node)
+            kv, memory.wait_for, SingleManager(memory, node)
         )
         self.commit = Commit(kv, memory, ids)
         self.traffic = TrafficWatch(memory, env.follow_traffic)

@@ -1,1 +1,1 @@
-"""Decides what the HTTPS ingress serves. Pure. See docs/design/ingress.md."""
+"""What the HTTPS ingress serves, and its traffic. See docs/design/ingress.md."""

@@ -12,7 +12,7 @@ from shoal.model.validate.mesh import canonical_candidate
 
 
 class MeshMembers:
-    """Adds and removes members. Removing a node removes its member (`manager.nodes.mesh.expiry`)."""
+    """Adds and removes members. Removing a node removes its member (`nodes.mesh.expiry`)."""
 
     def __init__(self, writer: StoreWriter, memory: Memory, clock: Clock) -> None:
         self._writer = writer

@@ -1,8 +1,8 @@
 """Updates and removes nodes.
 
-An update only stores the desired role. `manager.nodes.membership.demotion` then removes a demoted
-manager from the Raft members; a promoted node joins them by itself. The leader decides whether
-a node is ready or down.
+An update only stores the desired role. `manager.nodes.membership.demotion` then removes a
+demoted manager from the Raft members; a promoted node joins them by itself. The leader decides
+whether a node is ready or down.
 """
 
 from collections.abc import Callable

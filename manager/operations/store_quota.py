@@ -1,9 +1,9 @@
 """Refuses new objects before the store is full.
 
 When etcd reaches its quota it rejects all writes: no lease, so no leader, and no task status.
-So users' objects and their tasks may fill only part of it (`shoal.model.problems.store_usage`). Changes
-that delete, shrink or barely grow objects are always allowed. `store_writer` checks here before
-each write.
+So users' objects and their tasks may fill only part of it (`shoal.model.problems.store_usage`).
+Changes that delete, shrink or barely grow objects are always allowed. `store_writer` checks
+here before each write.
 """
 
 import asyncio

@@ -11,7 +11,7 @@ from shoal.model.changes import Change, Create, Delete, Event, Update
 
 
 class Draft(Tables):
-    """Uncommitted changes layered over the stored state; implements `manager.state.view.View`."""
+    """Uncommitted changes layered over the stored state; implements `View`."""
 
     def __init__(self, below: Tables) -> None:
         super().__init__(below)

@@ -3,7 +3,8 @@
 A former leader may not notice immediately that its lease has expired. So each leader write
 compares the create revision of the leader key, its *epoch* (`Election.epoch`). This module
 watches the key, campaigns for it, steps down in time, and can remove a leader that seems dead.
-`manager.daemon.leader` runs it, does the leader's work, and checks that the leader still responds.
+`manager.daemon.leader` runs it, does the leader's work, and checks that the leader still
+responds.
 
 An early takeover needs two transactions, one that deletes the key and one that creates it.
 Overwriting the key would keep its create revision, so the old leader could still write; and

@@ -32,7 +32,7 @@ _LATE_SECONDS = 0.5
 
 
 class Circumstances(Protocol):
-    """What the election must know about the cluster. Implemented by `manager.daemon.overload`."""
+    """What the election must know about the cluster. See `manager.daemon.overload`."""
 
     def is_sole_manager(self) -> bool:
         """Whether no other node is a manager, or is becoming one."""

@@ -2,7 +2,7 @@
 
 A linearizable, count-only read gets the store's revision, and the caller waits until memory
 reaches it. Concurrent callers share a read, but never one that began before their call. A sole
-manager (`sole_writer`) skips the read, since it acknowledges writes only once they are in
+manager (`single_manager`) skips the read, since it acknowledges writes only once they are in
 memory.
 """
 

@@ -9,7 +9,7 @@ from manager.store.memory import Memory
 from shoal.model.ids import NodeID
 
 
-class SoleWriter:
+class SingleManager:
     """Checks whether this is the only manager."""
 
     def __init__(self, memory: Memory, me: NodeID) -> None:

@@ -34,7 +34,7 @@ from scripts.benchmarks.tools.comparison import (
 from scripts.benchmarks.tools.host import Host, wait_until
 from tests.contract.conftest import running_etcd
 
-HERE = Path(__file__).parent
+LOAD = Path(__file__).with_name("load")
 IMAGE = "demo/sleep:1"
 PARTS = ("writes", "pending", "lists")
 UNSCHEDULABLE = {"Constraints": ["node.labels.nowhere==true"]}
@@ -198,7 +198,7 @@ def _lists(hosts: Mapping[str, Host], rounds: int, seconds: float) -> dict[str, 
 def _request(socket: str, limit: float | list[str], clients: int, *asked: str) -> Figures:
     """Send requests for `limit` seconds, or one for each of its words."""
     seconds, words = ("-", limit) if isinstance(limit, list) else (str(limit), [])
-    command = [sys.executable, str(HERE / "http_client.py"), socket, seconds, str(clients)]
+    command = [sys.executable, str(LOAD / "http_client.py"), socket, seconds, str(clients)]
     output = subprocess.check_output([*command, *asked], input=" ".join(words), text=True)
     found: Figures = json.loads(output)
     return found
@@ -210,7 +210,7 @@ def _bare_server(answer: object, *etcd: str) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as directory:
         path, data = f"{directory}/socket", Path(directory, "answer")
         data.write_text(json.dumps(answer, separators=(",", ":")) + "\n")
-        words = [sys.executable, str(HERE / "bare_http_server.py"), path, str(data), *etcd]
+        words = [sys.executable, str(LOAD / "bare_http_server.py"), path, str(data), *etcd]
         with subprocess.Popen(words, stdout=subprocess.PIPE) as running:
             assert running.stdout is not None  # noqa: S101 - set by stdout=PIPE
             running.stdout.readline()

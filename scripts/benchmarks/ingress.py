@@ -187,7 +187,7 @@ def _write_project(folder: Path, version: int) -> None:
     for name, host, content in (("web", WEB, version), ("chat", CHAT, 0)):
         context = folder / name
         context.mkdir(exist_ok=True)
-        shutil.copy(Path(__file__).with_name("ingress_server.py"), context)
+        shutil.copy(Path(__file__).parent / "load/ingress_server.py", context)
         (context / "version").write_text(str(content))
         (context / "Dockerfile").write_text("FROM demo/sleep:1\nCOPY . /\n")
         services[name] = {

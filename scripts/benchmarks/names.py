@@ -18,7 +18,7 @@ from scripts.benchmarks.tools.processor_time import processor_seconds
 
 IMAGE = "demo/sleep:1"
 NETWORK = "bench"
-DNS_CLIENT = Path(__file__).parent / "dns_client.py"
+DNS_CLIENT = Path(__file__).parent / "load/dns_client.py"
 FLOWS = 4
 TARGET_RATE = 2000.0
 """Queries per second that a host should answer; `ratio` is the result relative to it."""

@@ -16,7 +16,7 @@ from manager.store import etcd, keys, kv
 from scripts.benchmarks.tools.host import TIMEOUT, Host
 from shoal.common.outbound.http_client import failure_reason
 
-_SERVER = Path(__file__).with_name("release_server.py")
+_SERVER = Path(__file__).parent / "load/release_server.py"
 _POLL_SECONDS = 0.25
 
 

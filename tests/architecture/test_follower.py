@@ -10,7 +10,7 @@ from shoal.common.host.own_files import ROOT
 ALLOWED = {
     "client/follower.py": "the follower",
     "client/token_connection.py": "staggers its attempts to connect",
-    "cluster/remote_apt.py": "waits for apt's lock",
+    "cluster/installation/remote_apt.py": "waits for apt's lock",
     "install/packages.py": "waits for apt's lock",
     "git_job/deploy.py": "begins a failed deploy anew, twice",
     "watch/watcher.py": "scans local files until Ctrl-C",

@@ -49,7 +49,7 @@ def request_bodies() -> Iterator[object]:
 
 def api_structs() -> Iterator[object]:
     """Yield everything in `shoal.model.api`, and in the features' own `api` modules."""
-    names = [module.name for module in pkgutil.iter_modules(api.__path__, f"{api.__name__}.")]
+    names = [module.name for module in pkgutil.walk_packages(api.__path__, f"{api.__name__}.")]
     names += [
         f"shoal.model.{file.parent.name}.api" for file in ROOT.glob("shoal/model/*/api.py")
     ]

@@ -16,8 +16,8 @@ ALLOWED = {
     "simulation/app_model/comparison.py": "running out of time is a result, not a failure",
     "simulation/releases/agent_api.py": "imitates an agent, which answers 503 in the end",
     "simulation/replication/faults.py": "chooses a random moment for a fault",
-    "unit/manager/membership/test_leader_failover.py": "sleeps as long as a controller asks",
-    "unit/manager/membership/test_manager_addresses.py": "checks each turn of the event loop",
+    "unit/manager/nodes/membership/test_leader_failover.py": "sleeps as a controller asks",
+    "unit/manager/nodes/membership/test_manager_addresses.py": "checks each turn of the event loop",
 }
 """Modules that may have a waiting loop, and why."""
 _LOOP_WITH_TIME = re.compile(

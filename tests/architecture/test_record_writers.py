@@ -20,15 +20,15 @@ UNKEYED = {
     "Task",
 }
 OTHER_CREATORS = {
-    "membership/cluster_init.py": "writes the first objects of all kinds into an empty store",
-    "orchestration/orchestrator/image_first.py": "alters the `Create` of a task",
+    "nodes/membership/cluster_init.py": "writes an empty store's first objects of all kinds",
+    "orchestration/tasks/image_first.py": "alters the `Create` of a task",
 }
 OTHER_WAITERS = {
-    "control/store_writer.py": "the writer of users' changes, whose wait has a time limit",
+    "operations/store_writer.py": "the writer of users' changes, whose wait has a time limit",
     "orchestration/control_loop/loop.py": "the runner of the deciders",
     "dispatcher/": "writes a node's own keys under its session, and waits for what agents saw",
-    "steadiness.py": "waits for the revision of a read",
-    "wiring.py": "waits for the election",
+    "daemon/overload.py": "waits for the revision of a read",
+    "daemon/wiring.py": "waits for the election",
 }
 
 

@@ -1,7 +1,8 @@
 """Outside the Engine API and the core's deciders, one module writes an app's service specs.
 
-A service gets a spec from its constructor, from `replace`, or from `manager.operations.services`.
-Each function that uses one of these is listed here, with the reason why it is no second writer.
+A service gets a spec from its constructor, from `replace`, or from
+`manager.operations.services`. Each function that uses one of these is listed here, with the
+reason why it is no second writer.
 """
 
 import ast
@@ -10,13 +11,13 @@ from pathlib import Path
 import pytest
 
 MANAGER = Path(__file__).parents[2] / "manager"
-WRITER = "apps/rollout/service_writer.py"
-CORE = ("api/services.py", "control/services.py", "orchestration/", "store/")
+WRITER = "apps/rollout/spec_writer.py"
+CORE = ("api/engine/services.py", "operations/services.py", "orchestration/", "store/")
 BUILDERS = {"Service", "ServiceUpdate", "changed_service", "new_service", "service_change"}
 STORING = {"Service", "Create", "Update", "put", "starting", "stopping"}
 OTHERS = {
     "it plans, forecasts or authorizes with a copy that is never stored": (
-        "api/editor/compose_files.py:_visible_services",
+        "api/apps/editor/compose_files.py:_visible_services",
         "apps/commands/removal.py:_recreations",
         "apps/plan/canary/candidate.py:candidate_spec",
         "apps/plan/canary/planning.py:_check_room",
@@ -34,9 +35,9 @@ OTHERS = {
     "the service is in no version: a one-off task, a canary's candidate, or the ingress": (
         "apps/commands/runs.py:_store",
         "apps/rollout/canary/gate.py:_beginning",
-        "autoscaling/candidates.py:resizing",
-        "control/floating_ip.py:reconcile",
-        "control/ingress.py:turn_on",
+        "automation/autoscaling/candidates.py:resizing",
+        "operations/ingress/floating_ip.py:reconcile",
+        "operations/ingress/settings.py:turn_on",
     ),
     "`SingleChanges.write` refuses the result for an app's service": (
         "apps/commands/single_changes.py:_updated",
@@ -50,18 +51,18 @@ OTHERS = {
         "api/live/label_forecast.py:label_warnings",
         "apps/plan/steps.py:refreshed",
         "apps/rollout/service_decider.py:step",
-        "apps/specs/shared_objects.py:network_changes",
+        "apps/services/shared_objects.py:network_changes",
         "backup/definitions/intent.py:fitted",
         "backup/cluster_restore/new_source.py:reading_from",
         "backup/recreation/recreation_steps.py:giving_labels",
         "backup/cluster_restore/node_records.py:end_past_drains",
         "backup/cluster_restore/returning_managers.py:_promote_if_worker",
         "backup/settings/schedule.py:retime",
-        "control/cluster.py:update",
-        "control/floating_ip.py:_label_changes",
-        "control/nodes.py:update",
-        "membership/force_new_cluster.py:_with_role",
-        "membership/members_service.py:_change",
+        "operations/cluster.py:update",
+        "operations/ingress/floating_ip.py:_label_changes",
+        "operations/nodes.py:update",
+        "nodes/membership/force_new_cluster.py:_with_role",
+        "nodes/membership/members_service.py:_change",
     ),
 }
 

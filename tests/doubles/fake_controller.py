@@ -105,7 +105,7 @@ class FakeContainer:
 
 
 class FakeHost:
-    """The containers of one host; creates controllers (`agent.cluster.tasks.worker.Controllers`)."""
+    """The containers of one host; creates controllers (the worker's `Controllers`)."""
 
     def __init__(
         self,

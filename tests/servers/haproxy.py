@@ -10,7 +10,7 @@ from agent.ingress.default_certificate import self_signed
 from tests.loopback import free_port
 from tests.tools import tool
 
-GUIDE = Path(__file__).parents[1] / "docs/guides/behind-a-proxy.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/behind-a-proxy.md"
 FORGED = {
     "X-Forwarded-For": "203.0.113.66",
     "X_Forwarded_For": "203.0.113.66",

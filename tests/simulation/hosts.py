@@ -9,7 +9,7 @@ from typing import Protocol
 from msgspec import json
 from typing_extensions import override
 
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from agent.cluster.session.assignments import NOTHING
 from agent.cluster.session.manager_session import Description
 from agent.cluster.session.status_report import Reports
@@ -217,7 +217,7 @@ class Host:
         )
         self._running: asyncio.Task[None] | None = None
         self._known: tuple[ManagerAddress, ...] = ()
-        self.agent: ClusterAgent | None = None
+        self.agent: RunningNode | None = None
         self.member = True
         self.on_role: Callable[[str], None] = lambda role: None
         self.powered = True
@@ -285,7 +285,7 @@ class Host:
             describe=self._describe,
             on_assignments=lambda assignments: self.on_role(assignments.role),
         )
-        agent = ClusterAgent(self._identity, worker, managers, links, self._rng)
+        agent = RunningNode(self._identity, worker, managers, links, self._rng)
         await self._run_agent(agent)
 
     def _describe(self) -> Description:
@@ -301,7 +301,7 @@ class Host:
     def _assign_replication(self, assigned: AssignedReplication) -> None:
         """This host has no copies of volumes."""
 
-    async def _run_agent(self, agent: ClusterAgent) -> None:
+    async def _run_agent(self, agent: RunningNode) -> None:
         await agent.restore()
         self.agent = agent
         try:

@@ -1,4 +1,4 @@
-"""Runs `shoal` with Linux-only names removed: `python tests/systems/as_on_macos.py VERB ...`."""
+"""Runs `shoal` with Linux-only names removed: `python as_on_macos.py VERB ...`."""
 
 import ctypes
 import fcntl

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 ENDS_WITH_CALLER = ("setpriv", "--pdeathsig", "KILL")
 # No mount or process outlives the command or its caller, however they exit.
 # Debian 13's mmdebstrap would also make all mounts of the machine private.

@@ -115,10 +115,17 @@ _CONTAINER = {
     },
 }
 _NETWORK = {"Name": "net", "IPAM": {"Config": [{"Subnet": "192.0.2.0/24"}]}}
+_CONTAINER_CHECKS = {
+    (0, 6): "creation.request_validation",
+    (0, 2): "request_validation",
+    (0, 1): "checking",
+}
+"""The module of `agent.engine` that checks a container request, by its first version."""
 
 
 def _check_container(request: ContainerCreate) -> None:
-    name = "checking" if shoal.__version__ == "0.1.0" else "request_validation"
+    series = tuple(map(int, shoal.__version__.split(".")[:2]))
+    name = next(name for since, name in _CONTAINER_CHECKS.items() if since <= series)
     check = importlib.import_module(f"agent.engine.{name}").check
     check(request, request.host_config, Machine(cpus=4), init=True)
 

@@ -102,19 +102,31 @@ ADDED_IN = {
 }
 
 FORMER_MODULES = {
-    "agent.build.builder.cache.mounts": "agent.building.cache_mounts",
+    "agent.build.builder.cache.mounts": "agent.build.builder.cache_mounts",
+    "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
+    "agent.cluster.tasks.task_journal": "agent.cluster.journal",
     "agent.disk.state_files": "agent.state_files",
+    "agent.engine.networks.local_networks": "agent.engine.local_networks",
+    "agent.engine.tasks.lifecycle_hooks": "agent.engine.lifecycle_hooks",
+    "agent.images.on_disk.catalog": "agent.images.catalog",
+    "agent.images.on_disk.layers": "agent.images.layers",
     "agent.logs.forwarding.forwarder": "agent.forwarding.forwarder",
     "agent.volumes.local_driver": "agent.volumes",
-    "manager.apps.history.settings": "manager.apps.settings.stored",
-    "manager.apps.history.source_history": "manager.apps.settings.source_history",
-    "manager.apps.history.stored_compose_files": "manager.apps.stored_compose_files",
+    "manager.apps.history.settings": "manager.apps.records.settings",
+    "manager.apps.history.source_history": "manager.apps.records.source_history",
+    "manager.apps.history.stored_compose_files": "manager.apps.records.stored_compose_files",
+    "manager.apps.records.settings": "manager.apps.settings.stored",
+    "manager.apps.records.source_history": "manager.apps.settings.source_history",
+    "manager.apps.records.stored_compose_files": "manager.apps.stored_compose_files",
     "manager.apps.stored_compose_files": "manager.apps.kept_files",
+    "manager.automation.git.credentials": "manager.git.credentials",
     "manager.backup.cluster.files": "manager.backup.files",
     "manager.backup.cluster.snapshot": "manager.backup.snapshot",
     "manager.backup.definitions.definition": "manager.backup.apps.definition",
     "manager.monitoring.alerts.delivery": "manager.alerts.delivery",
     "manager.monitoring.alerts.local_copy": "manager.alerts.local_copy",
+    "manager.nodes.membership.integrity.repair": "manager.membership.integrity.repair",
+    "shoal.cli.apps.deploy.last_cluster": "shoal.cli.apps.last_cluster",
     "shoal.common.cluster.advertise": "shoal.common.advertise",
     "shoal.common.host.release_files": "shoal.common.release_files",
     "shoal.common.host.restore_request": "shoal.common.restore_request",
@@ -122,8 +134,8 @@ FORMER_MODULES = {
 """Where the release before has each of these modules."""
 
 FORMER_NAMES = {
-    "agent.cluster.tasks.task_journal:Entry": "agent.journal:Entry",
-    "agent.engine.networks.local_networks:UserNetwork": "agent.engine.networks:UserNetwork",
+    "agent.cluster.journal:Entry": "agent.journal:Entry",
+    "agent.engine.local_networks:UserNetwork": "agent.engine.networks:UserNetwork",
     "manager.ca.cluster_secrets:ClusterSecrets": "manager.ca.sealed:ClusterSecrets",
     "shoal.supervisor.desired_processes:DesiredProcesses": "shoal.host.roles:Roles",
 }

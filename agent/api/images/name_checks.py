@@ -1,4 +1,4 @@
-"""Asks this host's manager to authorize image tags and uses (`agent.images.on_disk.name_guard`)."""
+"""Asks this host's manager to authorize image tags and uses for the store's `name_guard`."""
 
 import asyncio
 

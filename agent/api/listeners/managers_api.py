@@ -7,7 +7,7 @@ assignment, so a demotion takes effect immediately. This host's own manager need
 
 from typing import Protocol
 
-from agent.cluster.node_facts import NodeMembership
+from agent.cluster.node_facts import NodeFacts
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.pki.certificates import Role
@@ -17,8 +17,8 @@ from shoal.model.api.routes.table import find_route
 from shoal.model.errors import PermissionDenied
 
 
-class Membership(NodeMembership, Protocol):
-    """Tells when this host joins and leaves. Implemented by `HostCluster`."""
+class Membership(NodeFacts, Protocol):
+    """Tells when this host joins and leaves. Implemented by `NodeLifecycle`."""
 
     async def wait_for_identity(self) -> CurrentIdentity:
         """Wait until this host is a node; return its identity."""

@@ -1,6 +1,7 @@
 """Assignments on the agent's side: applies the differences that managers send. Pure.
 
-The counterpart of `manager.dispatcher.assignments.builder`. Used by `agent.cluster.session.manager_session`.
+The counterpart of `manager.dispatcher.assignments.builder`. Used by
+`agent.cluster.session.manager_session`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

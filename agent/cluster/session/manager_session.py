@@ -1,8 +1,9 @@
 """One session with a manager: register, send heartbeats and statuses, receive assignments.
 
 Works on any `MessageStream` (`agent.cluster.session.stream` implements it over gRPC).
-Assignments go to a `Listener` (`agent.cluster.tasks.worker`) after a check that they are not older
-than its current ones. `agent.cluster.running_node` chooses the manager and handles retries.
+Assignments go to a `Listener` (`agent.cluster.tasks.worker`) after a check that they are not
+older than its current ones. `agent.cluster.running_node` chooses the manager and handles
+retries.
 """
 
 import asyncio

@@ -2,7 +2,8 @@
 
 It holds the assigned tasks and their last statuses, the highest stamp applied, mesh, published
 ports and managers; never secrets, configs or registry credentials. After a restart the agent
-resumes these tasks as if they had just been assigned. Only `agent.cluster.tasks.worker` writes it.
+resumes these tasks as if they had just been assigned. Only `agent.cluster.tasks.worker` writes
+it.
 
 Its spare has only the fence: the stamp's incarnation and epoch, which seldom change.
 """

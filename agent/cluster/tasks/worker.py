@@ -493,7 +493,7 @@ def _networks(assignments: Assignments) -> _Networks:
 
 
 def _unchanged(old: _Networks, new: _Networks) -> bool:
-    """Compare by identity: `agent.cluster.session.assignments` keeps objects that did not change."""
+    """Compare by identity: `session.assignments` keeps objects that did not change."""
     return all(a is b for a, b in zip(old, new, strict=True))
 
 

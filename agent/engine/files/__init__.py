@@ -1,1 +1,1 @@
-"""`docker cp`, `docker export` and `docker diff`: the files of containers."""
+"""The files of containers: `docker cp`, `export` and `diff`, and data outside of volumes."""

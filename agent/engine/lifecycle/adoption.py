@@ -18,7 +18,7 @@ _SECONDS = 30.0
 
 
 class Adoption:
-    """Adopts containers. `retries` must close before `lifecycle` and `execs` do."""
+    """Adopts containers. `retries` must close before `commands` and `execs` do."""
 
     def __init__(
         self, lifecycle: Lifecycle, starter: ContainerStarter, execs: Execs, retries: Retries

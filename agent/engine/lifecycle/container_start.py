@@ -1,6 +1,6 @@
 """Start a container and clean up after it, step by step: root file system, network, runtime.
 
-A failed start is rolled back completely. `lifecycle` decides when to start, and holds the
+A failed start is rolled back completely. `commands` decides when to start, and holds the
 container's lock around each call.
 """
 

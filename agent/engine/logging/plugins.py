@@ -18,7 +18,7 @@ _START_SECONDS = 5.0
 
 
 class PluginLogging:
-    """Creates log streams and forwarders for log plugins; `log_forwarding` runs them."""
+    """Creates log streams and forwarders for log plugins; `forwarding` runs them."""
 
     def __init__(self, registry: PluginRegistry, logs: LogReader) -> None:
         self._registry = registry

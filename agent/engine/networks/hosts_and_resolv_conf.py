@@ -2,7 +2,7 @@
 
 The files are bind-mounted, so they are changed in place. As in Docker, an edited file is no
 longer updated: a digest of the last written text is kept next to each file. `etc_files`
-generates the text. `bundle_preparation` writes the files before a start; `network_endpoints`
+generates the text. `bundle_preparation` writes the files before a start; `endpoints`
 updates them when a running container, or one that it links to, joins or leaves a network.
 """
 

@@ -2,8 +2,8 @@
 
 State that must outlive the agent is in the bundle's directory: `state.json` (the container's
 processes and their boot ID), conmon's exit file, the log. This module keeps only the additional
-in-memory state. The engine creates the bundle (`agent.runtime.oci.spec.bundle`) and mounts the root
-file system (`agent.runtime.oci.rootfs`). Created by `agent.wiring`.
+in-memory state. The engine creates the bundle (`agent.runtime.oci.spec.bundle`) and mounts the
+root file system (`agent.runtime.oci.rootfs`). Created by `agent.wiring`.
 """
 
 import asyncio

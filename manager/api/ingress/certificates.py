@@ -1,4 +1,4 @@
-"""Certificates and CA of the ingress: HTTP handlers over `manager.operations.ingress.certificates`."""
+"""Certificates and CA of the ingress: HTTP handlers over `manager.operations.ingress`."""
 
 from aiohttp import web
 

@@ -25,7 +25,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.values import restored_spec
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.reporting.progress import POLL_SECONDS
-from manager.apps.rollout.spec_writer import ServiceWriter, StartWriter
+from manager.apps.rollout.spec_writer import SpecWriter, StartWriter
 from manager.apps.services.service_specs import resolved
 from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import find_service
@@ -131,7 +131,7 @@ class Fixes:
         states = (UpdateState.UPDATING, UpdateState.PAUSED)
         for service in (one for one in services if update_state(one) in states):
             await AppRecords(self._operations, self._clock, self._app).store_history()
-            writer = ServiceWriter(self._operations, self._clock, self._app)
+            writer = SpecWriter(self._operations, self._clock, self._app)
             await writer.roll_back(service, by_user=True)
             del previous[service.id]
         if previous:

@@ -1,4 +1,4 @@
-"""Keeps the variables that `withholding` names from deployers.
+"""Keeps the variables that `admin_only_rules` names from deployers.
 
 A deployer's client gets a stand-in for each, and the manager puts the value back where it was.
 """

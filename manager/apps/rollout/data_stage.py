@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.caller_rights import lost_rights
-from manager.apps.rollout.record_writer import RolloutWriter
+from manager.apps.rollout.record_writer import RecordWriter
 from manager.apps.rollout.reporting.data_results import failed_by
 from manager.apps.rollout.service_stops import starting
 from manager.state.data_locks import awaited_work
@@ -26,7 +26,7 @@ class DataStage:
     """Carries out the rollout's part of a `DataWork`. Each write is safe to repeat."""
 
     def __init__(
-        self, view: View, clock: Clock, writer: RolloutWriter, rollout: AppRollout
+        self, view: View, clock: Clock, writer: RecordWriter, rollout: AppRollout
     ) -> None:
         self._view = view
         self._clock = clock

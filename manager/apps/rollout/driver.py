@@ -11,7 +11,7 @@ from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.gate import CanaryGate
 from manager.apps.rollout.data_stage import DataStage
-from manager.apps.rollout.record_writer import RolloutWriter
+from manager.apps.rollout.record_writer import RecordWriter
 from manager.apps.rollout.reporting.data_results import with_way_back
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.reporting.results import result_of, stopped
@@ -56,7 +56,7 @@ class Driver:
         self._rollout = rollout
         self._is_in_charge = is_in_charge
         self._ask_agent = ask_agent
-        self._writer = RolloutWriter(operations, clock, rollout, is_in_charge)
+        self._writer = RecordWriter(operations, clock, rollout, is_in_charge)
         self._data = DataStage(self._memory, clock, self._writer, rollout)
         self._shell: Shell | None = None
 

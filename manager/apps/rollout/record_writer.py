@@ -15,7 +15,7 @@ from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import ServiceStep, refreshed
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.service_stops import is_exited_server, starting_again
-from manager.apps.rollout.spec_writer import ServiceWriter
+from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
 from manager.orchestration.updates.journal_entries import journaled
 from manager.state.data_locks import awaited_work
@@ -34,7 +34,7 @@ from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutTimers
 from shoal.model.spec.service import ServiceSpec
 
 
-class RolloutWriter(ServiceWriter):
+class RecordWriter(SpecWriter):
     """Writes a rollout's services and its record, while `is_in_charge` returns true."""
 
     def __init__(

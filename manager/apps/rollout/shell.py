@@ -5,7 +5,7 @@ from datetime import datetime
 from functools import partial
 
 from manager.apps.rollout.canary.gate import CanaryGate
-from manager.apps.rollout.spec_writer import ServiceWriter
+from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.rollout.states import Effect, Rollout, States, Write
 from manager.apps.rollout.step import step
 from manager.operations.waking import waking
@@ -21,7 +21,7 @@ class Shell:
         self,
         view: View,
         clock: Clock,
-        writer: ServiceWriter,
+        writer: SpecWriter,
         rollout: Rollout,
         states: States,
         gate: CanaryGate | None = None,

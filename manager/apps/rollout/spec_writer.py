@@ -57,7 +57,7 @@ from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why
 
 
-class ServiceWriter:
+class SpecWriter:
     """Writes an app's services. With `starts`, writing a stopped service starts it."""
 
     def __init__(
@@ -278,7 +278,7 @@ class ServiceWriter:
         return group
 
 
-class StartWriter(ServiceWriter):
+class StartWriter(SpecWriter):
     """Starts a service for the action `create`, and replaces its tasks for `update`.
 
     The services in `repeated` also start if they have exited with 0.

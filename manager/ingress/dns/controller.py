@@ -128,7 +128,7 @@ class DnsRecords:
         yield from _changed(view, stored, replace(new, lookups=dict(self._lookups)))
 
     def _start_checks(self) -> None:
-        """Request port 80 of the ingress nodes. On a mesh, `manager.nodes.mesh.reachability` does."""
+        """Request port 80 of the ingress nodes. On a mesh, `nodes.mesh.reachability` does."""
         view = self._memory
         is_needed = bool(view.all_keyed(DnsZone)) and not has_mesh(view)
         entries = [

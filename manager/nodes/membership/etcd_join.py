@@ -1,8 +1,8 @@
 """Joins this manager's etcd to the cluster as a voting member.
 
-The first member is created by `manager.nodes.membership.cluster_init`; every other one calls the
-existing managers in turn (`RemoteMemberAPI`). Every step can be retried after a crash. Called
-by `manager.__main__`, which then starts `manager.daemon.active_manager`. See
+The first member is created by `manager.nodes.membership.cluster_init`; every other one calls
+the existing managers in turn (`RemoteMemberAPI`). Every step can be retried after a crash.
+Called by `manager.__main__`, which then starts `manager.daemon.active_manager`. See
 docs/design/membership.md.
 """
 

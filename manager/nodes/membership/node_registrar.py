@@ -53,7 +53,7 @@ T = TypeVar("T")
 
 
 class NodeRegistrar:
-    """Registers joining nodes. Implements `manager.nodes.membership.join_listener.JoiningBackend`."""
+    """Registers joining nodes. Implements `join_listener.JoiningBackend`."""
 
     def __init__(  # noqa: PLR0913 - parts of the manager
         self,

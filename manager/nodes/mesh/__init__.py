@@ -1,1 +1,1 @@
-"""The WireGuard mesh on managers: its members, their reports, and the topology for hosts."""
+"""The leader's upkeep of the WireGuard mesh; `manager.state.mesh` has its rules."""

@@ -4,10 +4,10 @@ Called when a node changes. The dispatcher deletes the session key of a silent n
 starts the grace period here. A node that never had a session stays UNKNOWN. A session marked as
 doubted (its manager seems dead) does not count, although its key lasts until the lease expires:
 a live agent opens a new one immediately. A host that responds while its daemons do not
-(`manager.nodes.membership.restart_grace` probes it) gets more time, and so does one whose probe has
-no result yet. After an announced restart that time is `RESTART_LIMIT`; a node that left gets
-none. If most nodes go silent together, the leader's own network is the likelier cause, so they
-get `MASS_SILENCE_LIMIT` instead of the grace period.
+(`manager.nodes.membership.restart_grace` probes it) gets more time, and so does one whose probe
+has no result yet. After an announced restart that time is `RESTART_LIMIT`; a node that left
+gets none. If most nodes go silent together, the leader's own network is the likelier cause, so
+they get `MASS_SILENCE_LIMIT` instead of the grace period.
 """
 
 from datetime import datetime, timedelta

@@ -2,7 +2,7 @@
 
 The node may only be unreachable. If it returns first, its task keeps running and the successor
 is stopped (`start_first_pairs`). A successor with local volumes takes over earlier, as soon as
-it is scheduled (`manager.orchestration.scheduler.schedule`). Called by `restart.heal`.
+it is scheduled (`manager.orchestration.scheduler.schedule`). Called by `task_restarts.heal`.
 
 If the successor fails, the lost task stays. But a job's slot ends with its last attempt.
 """

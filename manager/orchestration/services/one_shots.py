@@ -1,4 +1,4 @@
-"""Turns a service that has exited with 0 into a job, if `manager.state.lifecycle` says so. Pure.
+"""Turns a service that has exited with 0 into a job, if `state.lifecycle` says so. Pure.
 
 The replicated and global deciders check this before they restart a task, so the command cannot
 run twice, however late a deploy notices its exit.

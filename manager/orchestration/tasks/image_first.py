@@ -1,8 +1,9 @@
 """Keeps the old task of a stop-first update until the new one's node has its images. Pure.
 
 The updater creates the new task with the desired state READY, so its agent pulls the images and
-creates the container. `decide`, keyed by service, then stops the old task, and `restart.decide`
-starts the new one after that. A failed pull fails the new task while the old one still runs.
+creates the container. `decide`, keyed by service, then stops the old task, and
+`task_restarts.decide` starts the new one after that. A failed pull fails the new task while the
+old one still runs.
 """
 
 from collections.abc import Callable, Container, Sequence

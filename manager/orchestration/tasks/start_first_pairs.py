@@ -1,8 +1,8 @@
 """Decides which tasks to keep or stop in a slot with more than one wanted task.
 
-Pure. Called by `restart.heal`. A slot has at most two wanted tasks: the running one and, during
-an update or a drain, its replacement. A running task that is up to date and can stay
-on its node needs no replacement, so it is not disturbed by a reverted update, or by a successor
+Pure. Called by `task_restarts.heal`. A slot has at most two wanted tasks: the running one and,
+during an update or a drain, its replacement. A running task that is up to date and can stay on
+its node needs no replacement, so it is not disturbed by a reverted update, or by a successor
 created while its node was down.
 """
 

@@ -2,14 +2,15 @@
 
 Keyed by service; called when the service or its tasks change, after the service's mode.
 Progress is stored in `Service.update`, and the user-visible status in `Service.update_status`.
-If a user changes the service, `manager.operations` sets `update_status` to None (ROLLBACK_STARTED
-for a rollback), and the update restarts but keeps monitoring the slots already started.
+If a user changes the service, `manager.operations` sets `update_status` to None
+(ROLLBACK_STARTED for a rollback), and the update restarts but keeps monitoring the slots
+already started.
 
 A slot is busy until its new task runs, has ended or has missed the deadline, and then for
 `Delay`; `Parallelism` slots are busy at a time. Early exits and missed deadlines are failures.
-A slot that waits for an absent node (`manager.state.lifecycle.waiting_replicas`) leaves the update.
-The service's own change is written first, so that every slot being updated is recorded; an
-entry whose task was never created is dropped later.
+A slot that waits for an absent node (`manager.state.lifecycle.waiting_replicas`) leaves the
+update. The service's own change is written first, so that every slot being updated is recorded;
+an entry whose task was never created is dropped later.
 """
 
 from collections.abc import Sequence

@@ -1,9 +1,9 @@
 """Many agents in one process, with real certificates and sessions but no containers.
 
-`python -m scripts.benchmarks.load.simulated_agents MANAGER TOKEN FIRST COUNT` runs in the network
-namespace of a sandbox host that owns `SUBNET`. It joins that many nodes, each from its own IP
-address. Then it reads lines: a number starts that many agents, and every line is answered with
-the `Counts` as JSON.
+`python -m scripts.benchmarks.load.simulated_agents MANAGER TOKEN FIRST COUNT` runs in the
+network namespace of a sandbox host that owns `SUBNET`. It joins that many nodes, each from its
+own IP address. Then it reads lines: a number starts that many agents, and every line is
+answered with the `Counts` as JSON.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from typing import cast
 import msgspec
 import structlog
 
-from agent.cluster.running_node import ClusterAgent, NodeLinks
+from agent.cluster.running_node import NodeLinks, RunningNode
 from agent.cluster.session.manager_session import Description
 from agent.cluster.session.status_report import Reports
 from agent.cluster.session.stream import connect_to_manager
@@ -90,7 +90,7 @@ class SimulatedWorker:
 
 
 class _Agent:
-    """A real `ClusterAgent` around a simulated worker."""
+    """A real `RunningNode` around a simulated worker."""
 
     def __init__(self, host: JoiningHost, joined: Joined) -> None:
         self.worker = SimulatedWorker(host)
@@ -106,7 +106,7 @@ class _Agent:
             images=None,
             run_loop=run_once,
         )
-        self.agent = ClusterAgent(
+        self.agent = RunningNode(
             CurrentIdentity(joined.identity),
             cast("Worker", self.worker),
             [ManagerAddress(node_id=NodeID(""), address=to) for to in joined.managers],

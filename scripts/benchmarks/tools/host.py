@@ -20,7 +20,7 @@ from typing_extensions import override
 
 from scripts.benchmarks.tools.processor_time import processor_seconds
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 MEGABYTE = 1_000_000
 TIMEOUT = 120.0
 MAX_IDLE = 10.0

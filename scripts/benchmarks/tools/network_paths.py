@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-PING_PONG = Path(__file__).parent / "ping_pong.py"
+PING_PONG = Path(__file__).parents[1] / "load/ping_pong.py"
 IPERF_PORT, PING_PORT = 5201, 5202
 _START_SECONDS = 10.0
 

@@ -1,8 +1,8 @@
 """`shoal`, with daemons that record what blocks their event loops.
 
-`python -m scripts.benchmarks.tools.stall_probe FILE host ...`. All times are CPU time of one thread,
-so other load does not count. A callback is timed directly. A thread that holds the GIL is
-detected by the CPU time that it uses while a watcher thread cannot run.
+`python -m scripts.benchmarks.tools.stall_probe FILE host ...`. All times are CPU time of one
+thread, so other load does not count. A callback is timed directly. A thread that holds the GIL
+is detected by the CPU time that it uses while a watcher thread cannot run.
 """
 
 import asyncio

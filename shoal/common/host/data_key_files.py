@@ -4,8 +4,8 @@ The data key decrypts the sealed objects in the store. Without autolock it is a 
 beside the manager's other secrets. With autolock that copy is encrypted with the cluster's
 unlock key, and the decrypted key is in the run directory. A reboot or a clean shutdown removes
 it, but a crash does not, so a crash does not lock the manager.
-`manager.nodes.membership.secret_files` writes the files; the agent only checks whether the manager is
-locked.
+`manager.nodes.membership.secret_files` writes the files; the agent only checks whether the
+manager is locked.
 """
 
 import os

@@ -15,9 +15,9 @@
     POST   /shoal/v1/apps/APP/restore/start-empty  ends the wait after a failed restore
 
 Volumes use the times, the destination and the passphrase of the cluster's schedule
-(`shoal.model.cluster_backups`). The leader takes backups and restores them in the background: clients
-poll while a volume `is_busy`, or a restore is `running`. Lists of backups and plans are read
-from the storage, which takes seconds.
+(`shoal.model.cluster_backups`). The leader takes backups and restores them in the background:
+clients poll while a volume `is_busy`, or a restore is `running`. Lists of backups and plans are
+read from the storage, which takes seconds.
 """
 
 from collections.abc import Iterable

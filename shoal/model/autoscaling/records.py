@@ -21,7 +21,8 @@ class ScaleChange(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class ServiceScale(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The replicas of an autoscaled service, keyed by service ID; 0 means asleep.
 
-    It is written only when `replicas` or `is_closed` changes. Read it with `manager.state.replicas`.
+    It is written only when `replicas` or `is_closed` changes. Read it with
+    `manager.state.replicas`.
 
     Attributes:
         spec_version: of the service at the last change. Any later update wakes the service.

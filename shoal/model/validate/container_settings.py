@@ -1,8 +1,8 @@
 """Validate settings that services and containers of `docker run` share. Pure.
 
 Each function takes the field's path and the `Wording` of its API (Swarm or Engine). Called by
-`container` for services, and by `agent.engine.creation.request_validation` for `docker run` containers
-and again for tasks.
+`container` for services, and by `agent.engine.creation.request_validation` for `docker run`
+containers and again for tasks.
 """
 
 import re

@@ -1,12 +1,12 @@
-"""A host whose `HostCluster` is real, for tests against a real dispatcher."""
+"""A host whose `NodeLifecycle` is real, for tests against a real dispatcher."""
 
 import random
 from pathlib import Path
 from unittest.mock import Mock
 
 from agent.cluster.current_node import CurrentNode
-from agent.cluster.node_lifecycle import HostCluster, Nodes
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.node_lifecycle import NodeLifecycle, Nodes
+from agent.cluster.running_node import RunningNode
 from agent.cluster.session.manager_session import Description
 from agent.cluster.session.status_report import Reports
 from agent.cluster.tasks.task_journal import Journal
@@ -22,8 +22,8 @@ from shoal.model.objects import NodeReport
 from tests.doubles.fake_controller import FakeHost
 from tests.doubles.node import node_links, worker_links
 from tests.integration.agent.cluster import CLOCK, Lab
-from tests.integration.agent.test_cluster_agent import Network as Wires
-from tests.integration.agent.test_cluster_agent import Payloads
+from tests.integration.agent.test_running_node import Network as Wires
+from tests.integration.agent.test_running_node import Payloads
 
 
 class Host:
@@ -39,14 +39,14 @@ class Host:
         self.nodes = Mock(Nodes, make=self._make)
         self.run_loop = LoopRunner(state).run
 
-    def cluster(self) -> HostCluster:
+    def cluster(self) -> NodeLifecycle:
         """Return the host's cluster state as after an agent start."""
         IdentityStore(self.state / "identity").save(self.current.get())
         node = CurrentNode()
         mesh = Mesh(self.config, run_once, node.description_changed)
-        return HostCluster(self.config, None, mesh, node, self.nodes, self.run_loop, CLOCK)
+        return NodeLifecycle(self.config, None, mesh, node, self.nodes, self.run_loop, CLOCK)
 
-    def _make(self, host, current, managers, on_assignments, on_admission) -> ClusterAgent:
+    def _make(self, host, current, managers, on_assignments, on_admission) -> RunningNode:
         driven = worker_links(Payloads(), Wires(), run_loop=self.run_loop)
         worker = Worker(
             Journal(self.state), self.runs, driven, Reports(), CLOCK, random.Random(4)
@@ -58,4 +58,4 @@ class Host:
             on_admission=on_admission,
             run_loop=self.run_loop,
         )
-        return ClusterAgent(current, worker, self.known or managers, links, random.Random(5))
+        return RunningNode(current, worker, self.known or managers, links, random.Random(5))

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from agent.replication import decider
 from agent.replication.copy import Environment
 from agent.replication.data_path import CHUNK
@@ -158,7 +158,7 @@ class ReplicatingHost(Host):
         return self._calls[-1]
 
     @override
-    async def _run_agent(self, agent: ClusterAgent) -> None:
+    async def _run_agent(self, agent: RunningNode) -> None:
         self.engine.close_all()
         self._states = _StateFiles(self._saved, self.data_path)
         copies = NodeCopies(self.node, self._environment(), agent.description_changed)

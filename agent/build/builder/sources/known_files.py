@@ -23,7 +23,7 @@ _CHECKSUM = 4
 
 
 class KnownFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A regular file, as in `sources.Entry`. `is_linked`: it may have other names."""
+    """A regular file, as in `files.Entry`. `is_linked`: it may have other names."""
 
     mode: int
     record: bytes

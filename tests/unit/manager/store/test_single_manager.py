@@ -6,7 +6,7 @@ import pytest
 
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.store.single_manager import SoleWriter
+from manager.store.single_manager import SingleManager
 from shoal.common.clock import SystemClock
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -43,7 +43,7 @@ def test_manager_is_sole_writer_only_if_no_other_node_may_write(
     wanted: str, role: NodeRole, listed: bool, alone: bool
 ) -> None:
     memory = Memory()
-    is_sole = SoleWriter(memory, ME)
+    is_sole = SingleManager(memory, ME)
     assert not is_sole()
     memory.put(node(ME, "manager", NodeRole.MANAGER, listed=True))
     assert is_sole()

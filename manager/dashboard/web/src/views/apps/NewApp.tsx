@@ -1,7 +1,7 @@
 // Creates an app from a pasted Compose file, an image or a git repository.
 import { useRef, useState } from "preact/hooks";
 import { path, post } from "@/api/client";
-import type { NewApp as Request, NewAppPreview } from "@/api/wire/api.new_apps";
+import type { NewApp as Request, NewAppPreview } from "@/api/wire/api.apps.new_apps";
 import { messageOf } from "@/format";
 import { link, navigate } from "@/router";
 import { Card, Field, FormDialog, Notice, Page, Switch, textOf } from "@/ui";

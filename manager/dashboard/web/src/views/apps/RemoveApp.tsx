@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { call, path } from "@/api/client";
 import { useGet } from "@/api/useGet";
-import type { AppRemoval } from "@/api/wire/api.apps";
+import type { AppRemoval } from "@/api/wire/api.apps.deploys";
 import { plural } from "@/format";
 import { link, navigate } from "@/router";
 import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, toast, withCode } from "@/ui";

@@ -1,6 +1,6 @@
 // Starts a one-off task, and opens its page, which shows the output and the exit code.
 import { path, readLines, request } from "@/api/client";
-import type { RunEvent, RunRequest } from "@/api/wire/api.app_lifecycle";
+import type { RunEvent, RunRequest } from "@/api/wire/api.apps.lifecycle";
 import { link, navigate } from "@/router";
 import { ActionButton, Checkbox, Field, textOf } from "@/ui";
 import { type App, serviceNames } from "./summary";

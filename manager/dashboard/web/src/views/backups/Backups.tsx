@@ -4,7 +4,7 @@ import { call, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { VolumeSelection } from "@/api/wire/api.volume_backups";
-import type { BackupStatus, ScheduleSpec } from "@/api/wire/backup";
+import type { BackupStatus, ScheduleSpec } from "@/api/wire/cluster_backups";
 import { messageOf, sentence } from "@/format";
 import {
   ActionButton,

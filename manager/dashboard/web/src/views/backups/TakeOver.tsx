@@ -2,7 +2,7 @@
 import { post } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { TakeOverStatus } from "@/api/wire/take_over";
+import type { TakeOverStatus } from "@/api/wire/backups.take_over";
 import { sentence } from "@/format";
 import { ActionButton, Card, Loaded, Notice } from "@/ui";
 

@@ -1,7 +1,7 @@
 // The domains of one app.
 import { path } from "@/api/client";
 import { hasRole } from "@/api/session";
-import type { DomainChange, DomainList, DomainStatus } from "@/api/wire/api.domains";
+import type { DomainChange, DomainList, DomainStatus } from "@/api/wire/api.apps.domains";
 import { link } from "@/router";
 import { Card, Empty, Field, Loaded, Notice, textOf } from "@/ui";
 import { type App, serviceNames } from "@/views/apps/summary";

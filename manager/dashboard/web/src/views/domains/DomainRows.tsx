@@ -4,7 +4,7 @@ import { path, post } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import { type Fetched, useGet, usePolled } from "@/api/useGet";
-import type { CertificateStatus, DnsCheck, DomainList, DomainStatus } from "@/api/wire/api.domains";
+import type { CertificateStatus, DnsCheck, DomainList, DomainStatus } from "@/api/wire/api.apps.domains";
 import type { IngressStatus } from "@/api/wire/ingress.api";
 import { sentence } from "@/format";
 import { ActionButton, Ago, Badge, Field, Notice, type Tone, withCode } from "@/ui";

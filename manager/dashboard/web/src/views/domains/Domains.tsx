@@ -3,7 +3,7 @@ import { call, path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
-import type { CertificateStatus } from "@/api/wire/api.domains";
+import type { CertificateStatus } from "@/api/wire/api.apps.domains";
 import type { IngressSpec, IngressStatus } from "@/api/wire/ingress.api";
 import { sentence } from "@/format";
 import { link } from "@/router";

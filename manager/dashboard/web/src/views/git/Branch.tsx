@@ -1,7 +1,7 @@
 // What has become of a branch's newest commit, for an app and for a review app.
 import { useEffect, useState } from "preact/hooks";
 import { hasRole } from "@/api/session";
-import type { BranchStatus, SourceStatus } from "@/api/wire/api.git_sources";
+import type { BranchStatus, SourceStatus } from "@/api/wire/api.apps.git_sources";
 import { sentence } from "@/format";
 import { link, takeQuery } from "@/router";
 import { ActionButton, Ago, Badge, Notice, type Tone, withCode } from "@/ui";

@@ -2,7 +2,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError, path, sleep } from "@/api/client";
 import { follow } from "@/api/socket";
-import type { BranchStatus, LogEvent } from "@/api/wire/api.git_sources";
+import type { BranchStatus, LogEvent } from "@/api/wire/api.apps.git_sources";
 import { messageOf } from "@/format";
 import { isUnderWay, sourceRoute } from "./source";
 

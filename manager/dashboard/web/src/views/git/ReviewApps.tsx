@@ -1,6 +1,6 @@
 // The review apps of an app, and the card on a review app's own page.
-import type { BranchStatus, SourceStatus } from "@/api/wire/api.git_sources";
-import type { ReviewStatus } from "@/api/wire/api.review_apps";
+import type { BranchStatus, SourceStatus } from "@/api/wire/api.apps.git_sources";
+import type { ReviewStatus } from "@/api/wire/api.apps.review_apps";
 import { hasRole } from "@/api/session";
 import { sentence } from "@/format";
 import { link } from "@/router";

@@ -1,7 +1,7 @@
 // An app's git source, with its branch's newest commit.
 import { useState } from "preact/hooks";
 import { hasRole } from "@/api/session";
-import type { SourceStatus } from "@/api/wire/api.git_sources";
+import type { SourceStatus } from "@/api/wire/api.apps.git_sources";
 import { sentence } from "@/format";
 import { ActionButton, Ago, Card, Copy, Facts, Notice } from "@/ui";
 import { Endpoints } from "@/views/services/ServiceTable";

@@ -1,7 +1,7 @@
 // The form fields of a git source, for adding and for changing one.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import type { SourceRequest, SourceStatus } from "@/api/wire/api.git_sources";
+import type { SourceRequest, SourceStatus } from "@/api/wire/api.apps.git_sources";
 import { Field, textOf } from "@/ui";
 import { VERBATIM } from "@/views/settings/fields";
 

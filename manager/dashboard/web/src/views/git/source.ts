@@ -1,6 +1,6 @@
 // What the views of a git source share.
 import { call, path, post } from "@/api/client";
-import type { BranchStatus, SourceRequest, SourceStatus, SyncRequest } from "@/api/wire/api.git_sources";
+import type { BranchStatus, SourceRequest, SourceStatus, SyncRequest } from "@/api/wire/api.apps.git_sources";
 import { sentence } from "@/format";
 import { toast } from "@/ui";
 

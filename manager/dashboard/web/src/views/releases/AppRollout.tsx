@@ -3,7 +3,7 @@
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { RolloutStatus } from "@/api/wire/api.rollouts";
+import type { RolloutStatus } from "@/api/wire/api.apps.rollouts";
 import { sentence } from "@/format";
 import { Badge, Card, Notice, type Tone, useNow } from "@/ui";
 import "@/views/spec/spec.css";

@@ -1,8 +1,8 @@
 // The old and the new version of an app's services side by side, with Promote and Abort.
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
-import type { Verdict } from "@/api/wire/api.apps";
-import type { CanaryDecision, CanaryStatus, RequestCounts } from "@/api/wire/api.canaries";
+import type { Verdict } from "@/api/wire/api.apps.deploys";
+import type { CanaryDecision, CanaryStatus, RequestCounts } from "@/api/wire/api.apps.canaries";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { usePolled } from "@/api/useGet";
 import { imageName, sentence } from "@/format";

@@ -1,8 +1,8 @@
 // The canary options of a change, as `--no-canary`, `--canary` and `--preview` for a deploy.
 import { useState } from "preact/hooks";
 import { useLive } from "@/api/live";
-import type { CanaryOptions } from "@/api/wire/api.canaries";
-import type { Preview } from "@/api/wire/api.services";
+import type { CanaryOptions } from "@/api/wire/api.apps.canaries";
+import type { Preview } from "@/api/wire/api.apps.services";
 import { Field, Switch } from "@/ui";
 import type { App } from "@/views/apps/summary";
 

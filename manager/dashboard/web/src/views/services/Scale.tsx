@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { get, path, post } from "@/api/client";
 import type { ServiceRow } from "@/api/wire/api.live_state";
-import type { RiskyChange } from "@/api/wire/api.services";
+import type { RiskyChange } from "@/api/wire/api.apps.services";
 import { useGet } from "@/api/useGet";
 import { ActionButton, Field, Notice } from "@/ui";
 import { Risks } from "@/views/spec/Risks";

@@ -5,7 +5,7 @@ import { useRef, useState } from "preact/hooks";
 import { get, path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { SecretsChange, Setting, SettingsList, VariablesChange } from "@/api/wire/api.app_settings";
+import type { SecretsChange, Setting, SettingsList, VariablesChange } from "@/api/wire/api.apps.settings";
 import { messageOf } from "@/format";
 import { useQuery } from "@/router";
 import {

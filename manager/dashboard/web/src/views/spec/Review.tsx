@@ -1,7 +1,7 @@
 // A dialog that previews a change, applies it and shows its progress.
 import { useRef } from "preact/hooks";
 import { callAsking } from "@/api/forcing";
-import type { PlannedChange, PlannedVolume, Preview, Request } from "@/api/wire/api.services";
+import type { PlannedChange, PlannedVolume, Preview, Request } from "@/api/wire/api.apps.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
 import { CanaryChoice, canaryOf } from "@/views/releases/CanaryChoice";

@@ -1,5 +1,5 @@
 // Shows the risky changes that the manager found in a preview or forecast.
-import type { RiskyChange } from "@/api/wire/api.services";
+import type { RiskyChange } from "@/api/wire/api.apps.services";
 import { Notice } from "@/ui";
 
 export function Risks({ risks }: { risks: RiskyChange[] }) {

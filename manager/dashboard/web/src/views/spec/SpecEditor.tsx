@@ -3,7 +3,7 @@ import { post } from "@/api/client";
 import { useLive } from "@/api/live";
 import { session } from "@/api/session";
 import { useGet } from "@/api/useGet";
-import type { Preview, Source } from "@/api/wire/api.services";
+import type { Preview, Source } from "@/api/wire/api.apps.services";
 import { messageOf } from "@/format";
 import { navigate, useQuery } from "@/router";
 import { Card, Facts, Loaded, Notice } from "@/ui";

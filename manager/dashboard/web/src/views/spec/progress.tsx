@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo } from "preact/hooks";
 import { readLines, request } from "@/api/client";
-import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps";
+import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps.deploys";
 import { Store, useStore } from "@/store";
 import { ActionButton, type ActionProps, Badge, Notice, toast } from "@/ui";
 import "./spec.css";

@@ -1,5 +1,5 @@
 import { type Live, useLive } from "@/api/live";
-import type { Caller, Entry } from "@/api/wire/audit";
+import type { Caller, Entry } from "@/api/wire/access.audit";
 import { link } from "@/router";
 import { Icon, type IconName, type Tone } from "@/ui";
 

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { path } from "@/api/client";
-import type { Entry } from "@/api/wire/audit";
+import type { Entry } from "@/api/wire/access.audit";
 import { Card, Empty, Loaded, Notice } from "@/ui";
 import { EntryRow } from "./EntryRow";
 import "./timeline.css";

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { get, sleep } from "@/api/client";
 import { useLive } from "@/api/live";
 import { type Fetched, useReading } from "@/api/useGet";
-import type { Entries, Entry } from "@/api/wire/audit";
+import type { Entries, Entry } from "@/api/wire/access.audit";
 import type { Revisions } from "@/api/wire/api.live_state";
 import { messageOf } from "@/format";
 

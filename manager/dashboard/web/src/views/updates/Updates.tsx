@@ -1,7 +1,7 @@
 // The last check for outdated images. Only "Check now" asks registries.
 import { call, post } from "@/api/client";
 import { usePolled } from "@/api/useGet";
-import type { ImageStatus, OutdatedReport } from "@/api/wire/api.outdated";
+import type { ImageStatus, OutdatedReport } from "@/api/wire/api.apps.outdated";
 import { link } from "@/router";
 import {
   ActionButton,

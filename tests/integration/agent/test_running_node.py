@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 from typing_extensions import override
 
-from agent.cluster.running_node import ClusterAgent
+from agent.cluster.running_node import RunningNode
 from agent.cluster.session.manager_session import Description
 from agent.cluster.session.status_report import Reports
 from agent.cluster.tasks.task_journal import Journal
@@ -102,7 +102,7 @@ class Rig:
     def report(self) -> NodeReport:
         return NodeReport(description=NodeDescription(hostname=self.hostname), addr="10.0.0.1")
 
-    def make(self, managers: Sequence[ManagerAddress]) -> ClusterAgent:
+    def make(self, managers: Sequence[ManagerAddress]) -> RunningNode:
         self.reports = Reports()
         run = LoopRunner(self.state).run
         driven = worker_links(Payloads(), self.network, run_loop=run)
@@ -115,10 +115,10 @@ class Rig:
             direct=lambda address: self.routes.get(address, address),
             run_loop=run,
         )
-        return ClusterAgent(self.current, worker, managers, links, random.Random(self.seed))
+        return RunningNode(self.current, worker, managers, links, random.Random(self.seed))
 
     @asynccontextmanager
-    async def running(self, *managers: ManagerAddress) -> AsyncIterator[ClusterAgent]:
+    async def running(self, *managers: ManagerAddress) -> AsyncIterator[RunningNode]:
         agent = self.make(managers)
         await agent.restore()
         async with stoppable_group() as group:

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from agent.cluster.node_lifecycle import HostCluster
+from agent.cluster.node_lifecycle import NodeLifecycle
 from agent.cluster.tasks.task_journal import Journal
 from agent.loops import Loop
 from shoal.common.aio.concurrent import alongside
@@ -36,7 +36,7 @@ async def lab() -> AsyncIterator[Lab]:
 
 
 @asynccontextmanager
-async def node(lab: Lab, host: Host) -> AsyncIterator[HostCluster]:
+async def node(lab: Lab, host: Host) -> AsyncIterator[NodeLifecycle]:
     async with lab.manager() as (manager, _):
         host.known = (manager,)
         cluster = host.cluster()
