@@ -12,7 +12,7 @@ from typing import ParamSpec
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
 
-from dashboard_bundle import ROOT, STATIC, ensure_bundle
+from dashboard_bundle import ROOT, ensure_bundle
 from setuptools import build_meta
 from setuptools.build_meta import *  # noqa: F403  # the hooks that need no bundle
 
@@ -22,8 +22,8 @@ P = ParamSpec("P")
 def _with_bundle(hook: Callable[P, str]) -> Callable[P, str]:
     def build(*arguments: P.args, **keywords: P.kwargs) -> str:
         ensure_bundle()
-        # Otherwise setuptools would also pack the files of earlier bundles.
-        shutil.rmtree(ROOT / "build" / "lib" / STATIC.relative_to(ROOT), ignore_errors=True)
+        # Otherwise setuptools would also pack earlier bundles, and modules that have moved.
+        shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)
         return hook(*arguments, **keywords)
 
     return build
