@@ -1,15 +1,52 @@
-"""Every folder with modules is a package; wheels and import contracts skip other folders."""
+"""The folders: each is a package of a size that a reader can survey."""
 
+from collections import Counter
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+MAX_MODULES = 30
+LISTS = {"manager/monitoring/problems": "a module for each kind of problem"}
+"""Folders of like things, which grouping would not make easier to search."""
+
+STARTED_BY_PATH = (
+    "agent/backups/files/integrity_program.py",
+    "agent/backups/files/sqlite_program.py",
+    "agent/backups/files/view_program.py",
+    "agent/build/builder/copy_program.py",
+    "agent/engine/files/copy_program.py",
+    "agent/images/unpack.py",
+    "agent/logs/search/program.py",
+    "agent/plugins/mount_program.py",
+    "agent/replication/qemu/block_program.py",
+    "agent/volumes/child_calls.py",
+    "manager/ingress/dns/program.py",
+    "shoal/common/backup/directory_program.py",
+)
+"""A daemon of 0.5.0 starts these as processes, also after pip or git has replaced its files."""
+
+
+def modules_per_folder(*packages: str) -> Counter[str]:
+    return Counter(
+        str(module.parent.relative_to(ROOT))
+        for package in packages
+        for module in (ROOT / package).rglob("*.py")
+    )
 
 
 def test_folders_of_modules_are_packages() -> None:
-    folders = {
-        module.parent
-        for package in ("shoal", "manager", "agent", "proto")
-        for module in (ROOT / package).rglob("*.py")
-    }
-    loose = [folder for folder in folders if not (folder / "__init__.py").exists()]
-    assert not loose
+    """Wheels and import contracts skip other folders."""
+    folders = modules_per_folder("shoal", "manager", "agent", "proto")
+    assert [name for name in folders if not (ROOT / name / "__init__.py").exists()] == []
+
+
+def test_manager_has_no_loose_module_but_its_entry_point() -> None:
+    assert {file.name for file in ROOT.glob("manager/*.py")} == {"__init__.py", "__main__.py"}
+
+
+def test_large_folders_are_grouped_by_subject() -> None:
+    folders = modules_per_folder("shoal", "manager", "agent")
+    assert {name for name, count in folders.items() if count > MAX_MODULES} == set(LISTS)
+
+
+def test_programs_that_a_released_daemon_starts_have_not_moved() -> None:
+    assert [path for path in STARTED_BY_PATH if not (ROOT / path).exists()] == []

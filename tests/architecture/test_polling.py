@@ -17,7 +17,7 @@ ALLOWED = {
     "simulation/releases/agent_api.py": "imitates an agent, which answers 503 in the end",
     "simulation/replication/faults.py": "chooses a random moment for a fault",
     "unit/manager/nodes/membership/test_leader_failover.py": "sleeps as a controller asks",
-    "unit/manager/nodes/membership/test_manager_addresses.py": "checks each turn of the event loop",
+    "unit/manager/nodes/membership/test_manager_addresses.py": "checks each loop turn",
 }
 """Modules that may have a waiting loop, and why."""
 _LOOP_WITH_TIME = re.compile(
