@@ -8,16 +8,20 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from scripts.reference.markdown import REFERENCE, filled
+from scripts.reference.markdown import REFERENCE, code_list, filled
 from shoal.cli.__main__ import GROUPS, VERBS, build_parser
 from shoal.cli.backup.files import CREDENTIALS_HELP
 from shoal.cli.help.examples import examples_of
 from shoal.cli.help.layout import is_connection_flag
 from shoal.cli.help.parser import Parser
+from shoal.common.host.config import setting_descriptions
 
 PAGE = REFERENCE / "cli.md"
 _SHARED_BY = 3
 """An argument or option that is the same in this many commands is described once."""
+_SAME_OPTIONS = 2
+"""A command that has this many options of an earlier command refers to that command."""
+_CLUSTER = "--cluster"
 _LITERAL = re.compile(r"(`[^`]*`)")
 
 Shared = Mapping[str, str]
@@ -39,9 +43,11 @@ def page_text() -> str:
         "## Shared options",
         'A command\'s section names the ones that it takes, after "Shared".',
         "\n".join(item for name, item in shared.items() if name.startswith("-")),
+        f"All commands take `{_CLUSTER}`, except {code_list(_without_cluster(commands))}.",
         f"Commands with `--s3-endpoint` work with backups. {CREDENTIALS_HELP}",
-        *(block for command in commands for block in _section(command, shared)),
     ]
+    for position, command in enumerate(commands):
+        blocks += _section(command, shared, commands[:position])
     return filled(PAGE, {"commands": "\n\n".join(blocks)})
 
 
@@ -71,7 +77,19 @@ def _shared(commands: Sequence[Parser]) -> Shared:
     return dict(sorted(shared.items()))
 
 
-def _section(parser: Parser, shared: Shared) -> Iterator[str]:
+def _without_cluster(commands: Sequence[Parser]) -> list[str]:
+    """Return the commands without `--cluster`, or their group if none in it has the flag."""
+    names: list[str] = []
+    for command in commands:
+        name = command.prog.removeprefix("shoal ")
+        family = (command, *_below(command))
+        takes_cluster = any(_CLUSTER in member._option_string_actions for member in family)
+        if not takes_cluster and name.rpartition(" ")[0] not in names:
+            names.append(name)
+    return names
+
+
+def _section(parser: Parser, shared: Shared, earlier: Sequence[Parser]) -> Iterator[str]:
     """Yield the Markdown blocks of a command."""
     yield f"{'##' if parser.prog.count(' ') == 1 else '###'} {parser.prog}"
     epilog = (parser.epilog or "").replace(CREDENTIALS_HELP, "")
@@ -79,20 +97,46 @@ def _section(parser: Parser, shared: Shared) -> Iterator[str]:
     arguments = _arguments(parser)
     usage = _usage(parser, arguments)
     yield f"{text} Arguments: `{usage}`" if usage else text
-    items, flags = [], []
-    for action in arguments:
-        name, item = _name(parser, action), _item(parser, action)
-        if shared.get(name) != item:
-            if action.option_strings or action.help:
-                items.append(item)
-        elif action.option_strings:
-            flags.append(f"`{name}`")
-    if items:
+    own = _own_items(parser, shared)
+    label, elsewhere = _described_elsewhere(parser, shared, earlier)
+    if items := [item for name, item in own.items() if name not in elsewhere]:
         yield "\n".join(items)
-    if flags:
-        yield f"Shared: {', '.join(sorted(flags))}."
+    if elsewhere:
+        spellings = (parser._option_string_actions[flag].option_strings for flag in elsewhere)
+        yield f"{label}: {code_list(map('/'.join, spellings))}."
+    flags = {_name(parser, action) for action in arguments if action.option_strings}
+    if shared_flags := sorted(flags - own.keys() - {_CLUSTER}):
+        yield f"Shared: {code_list(shared_flags)}."
     if not parser.commands and (examples := _examples(parser)):
         yield "\n".join(["```sh", *examples, "```"])
+
+
+def _own_items(parser: Parser, shared: Shared) -> dict[str, str]:
+    """Return the list items of a command's arguments that are not shared, by name."""
+    items = {
+        _name(parser, action): _item(parser, action)
+        for action in _arguments(parser)
+        if action.option_strings or action.help
+    }
+    return {name: item for name, item in items.items() if shared.get(name) != item}
+
+
+def _described_elsewhere(
+    parser: Parser, shared: Shared, earlier: Sequence[Parser]
+) -> tuple[str, list[str]]:
+    """Return a linked label and the command's flags that the link's target describes."""
+    own = _own_items(parser, shared)
+    options = {name: item for name, item in own.items() if name.startswith("-")}
+    if parser.prog == "shoal host":
+        settings = {f"--{key.replace('_', '-')}" for key in setting_descriptions()}
+        return "The keys of [`host.toml`](host-toml.md)", [f for f in options if f in settings]
+    if len(options) >= _SAME_OPTIONS:
+        for other in earlier:
+            described = _own_items(other, shared)
+            same = [flag for flag, item in options.items() if described.get(flag) == item]
+            if len(same) >= _SAME_OPTIONS:
+                return f"As for [`{other.prog}`](#{other.prog.replace(' ', '-')})", same
+    return "", []
 
 
 def _arguments(parser: Parser) -> list[argparse.Action]:
@@ -106,7 +150,7 @@ def _arguments(parser: Parser) -> list[argparse.Action]:
         for action in parser._actions
         if action.help != argparse.SUPPRESS
         and not isinstance(action, argparse._HelpAction | argparse._SubParsersAction)
-        and (not is_connection_flag(action) or "--cluster" in action.option_strings)
+        and (not is_connection_flag(action) or _CLUSTER in action.option_strings)
         and below.isdisjoint(action.option_strings)
     ]
 
@@ -114,7 +158,7 @@ def _arguments(parser: Parser) -> list[argparse.Action]:
 def _examples(parser: Parser) -> list[str]:
     """Return the examples, unless they only repeat the usage with plain names filled in."""
     examples = [line for line in examples_of(parser.prog) if line != parser.prog]
-    only_names = re.compile(rf"{parser.prog}( \w[\w.-]*)+")
+    only_names = re.compile(rf"{parser.prog}( \w[\w./@-]*)+")
     return [] if all(map(only_names.fullmatch, examples)) else examples
 
 

@@ -22,6 +22,10 @@ _UNLISTED = {
     # Bookkeeping that users neither set nor need to understand
     *("io.shoal.built-by", "io.shoal.dockerenv-users", "io.shoal.cluster.name"),
     *("shoal.ingress.traefik", "shoal.ingress.capable"),
+    *("io.shoal.floating-ip", "io.shoal.floating-ip.lan"),
+    *("io.shoal.bind.edits", "io.shoal.bind.tracked", "io.shoal.bind.untracked"),
+    *("io.shoal.file-modes", "io.shoal.options-changed"),
+    *("shoal.api-socket", "shoal.backup.loading"),
     # Not labels
     *("shoal.service", "shoal.change-id", "shoal.build-group"),
     *("shoal.shared", "shoal.revision", "shoal.copied", "shoal.problem"),
