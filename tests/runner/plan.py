@@ -170,7 +170,8 @@ def ci_tier(
 
 
 def release_tier(parts: Sequence[str] = (), fresh_seed: int | None = None) -> list[Step]:
-    arguments = ["--full", "-ptests.runner.release_plugin"]
+    # The second plugin imports the first, and pytest refuses a plugin that is imported already.
+    arguments = ["--full", "-ptests.seeds", "-ptests.runner.release_plugin"]
     if fresh_seed is not None:
         arguments.append(f"--fresh-seed={fresh_seed}")
     return [step.refined(arguments) for step in _RELEASE if step.part in (parts or PARTS)]

@@ -40,7 +40,8 @@ def first(tmp_path, monkeypatch):
     Path("scripts/install").symlink_to("/bin/true")
     return commit(
         {
-            "pytest.ini": "[pytest]\naddopts = -p tests.seeds -p xdist\nmarkers = alone\n",
+            "pytest.ini": "[pytest]\naddopts = -p xdist -W error\nmarkers = alone\n",
+            "conftest.py": "pytest_plugins = ['tests.seeds']\n",
             ".gitignore": "build\n__pycache__\n",
             "tests/upgrade/test_1.py": PASSES,
         }
