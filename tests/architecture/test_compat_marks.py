@@ -14,10 +14,10 @@ import tokenize
 from collections.abc import Iterator
 
 import pytest
-from tests.packages import checkout_files
 
 from shoal import __version__
 from tests.e2e.cluster import ROOT
+from tests.systems.packages import checkout_files
 from tests.upgrade.versions import RELEASES
 
 *_RELEASED, _OWN = (r"\.".join(v.split(".")[:2]) for v in (*RELEASES.values(), __version__))

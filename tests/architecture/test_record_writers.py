@@ -1,4 +1,4 @@
-"""Keyed records are created, and writes are awaited, only by `manager/store`."""
+"""Only `keyed_changes.py` creates keyed records, and only `manager/store` awaits writes."""
 
 import ast
 import re
@@ -19,7 +19,8 @@ UNKEYED = {
     "ServiceVersion",
     "Task",
 }
-OTHER_CREATORS = {
+CREATORS = {
+    "state/keyed_changes.py": "creates them for everyone else",
     "nodes/membership/cluster_init.py": "writes an empty store's first objects of all kinds",
     "orchestration/tasks/image_first.py": "alters the `Create` of a task",
 }
@@ -88,14 +89,14 @@ def record_creations(source):
     ]
 
 
-def test_only_the_store_creates_keyed_records():
+def test_only_one_module_creates_keyed_records():
     found = {
         name: calls
         for name, source in sources().items()
         if "Create(" in source and "shoal.model.changes" in source
         if (calls := record_creations(source))
     }
-    assert found.keys() == OTHER_CREATORS.keys(), f"use manager/state/keyed_changes.py: {found}"
+    assert found.keys() == CREATORS.keys(), f"use manager/state/keyed_changes.py: {found}"
 
 
 @pytest.mark.parametrize(
