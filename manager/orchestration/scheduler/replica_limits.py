@@ -14,15 +14,22 @@ from shoal.model.states import TaskState
 
 
 class ReplicaCounts:
-    """The counts for the pending tasks of one spec version; empty if it has no limit."""
+    """The counts for the pending tasks of one spec version; empty if it has no limit.
 
-    def __init__(self, view: View, pending: Sequence[Task]) -> None:
+    `assigned`: tasks that this scheduling pass has placed, which the view shows as pending.
+    """
+
+    def __init__(
+        self, view: View, pending: Sequence[Task], assigned: Sequence[Task] = ()
+    ) -> None:
         first = pending[0]
         placement = first.spec.placement
         has_limit = placement is not None and placement.max_replicas
         placed = [
             task
-            for task in (view.tasks_of_service(first.service_id) if has_limit else ())
+            for task in (
+                (*view.tasks_of_service(first.service_id), *assigned) if has_limit else ()
+            )
             if task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
         ]
         updated = {_slot(task) for task in placed if task.spec_version == first.spec_version}

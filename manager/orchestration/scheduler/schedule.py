@@ -131,6 +131,7 @@ class SchedulingPass:
         self._load = Load(view)
         self._nodes: Sequence[Node] = tuple(view.nodes())
         self._failed: dict[GroupKey, dict[NodeID, int]] = {}
+        self._assigned: dict[ServiceID, list[Task]] = {}
         self._apps = AppNodes(view)
         self.failures: list[Failure] = []
 
@@ -157,7 +158,8 @@ class SchedulingPass:
         A task that starts only after its predecessor has stopped may take that one's room.
         """
         pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
-        counts, others = ReplicaCounts(self._view, tasks), list[Task]()
+        assigned = self._assigned.get(tasks[0].service_id, ())
+        counts, others = ReplicaCounts(self._view, tasks, assigned), list[Task]()
         with self._load.without_tasks([old for _, old in pairs if old is not None]):
             for task, old in pairs:
                 if old is not None:
@@ -479,6 +481,7 @@ class SchedulingPass:
                 state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
             ),
         )
+        self._assigned.setdefault(task.service_id, []).append(changed)
         changes: list[Change] = [Update(changed)]
         if shares_namespaces(self._view, task.service_spec):
             self._sidecars.add(task, node)

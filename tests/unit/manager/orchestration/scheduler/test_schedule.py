@@ -247,6 +247,13 @@ def test_max_replicas_counts_tasks_kept_after_constraint_change() -> None:
     assert said == "no suitable node (1 of 1: max replicas per node (1) reached)"
 
 
+def test_max_replicas_holds_for_pending_tasks_of_two_versions() -> None:
+    old = make_service(spec=make_spec(placement=ONE_EACH))
+    new = make_service(spec=make_spec(placement=ONE_EACH, image="app:2"), spec_version=2)
+    decision = decide(make_node("n1"), *pending(old, 1), *pending(new, 1, 2))
+    assert nodes_of(decision) == {"p001": "n1", "p002": None}
+
+
 def test_max_replicas_holds_within_a_pass() -> None:
     service = make_service(spec=make_spec(placement=Placement(max_replicas=2)))
     decision = decide(make_node("n1"), make_node("n2"), *pending(service, 5))
