@@ -31,6 +31,7 @@ def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[Ta
         volumes = VolumeHosts(view)
         tasks = [task for task in tasks if _can_use_volumes(view, volumes, task, nodes)]
     tasks = [task for task in tasks if (task.node_id in nodes if task.node_id else nodes)]
+    tasks = [task for task in tasks if not _waits_only_for_others(view, task)]
     if not tasks:
         return set()
     groups = SchedulingPass(view, now).schedule_or_report_failure(tasks)
@@ -98,6 +99,17 @@ def _nodes_without_old_tasks(view: View, tasks: Sequence[Task]) -> set[NodeID]:
             if (old := kept_predecessor(view, pending)) is not None:
                 stack.enter_context(load.without_resources_of(old))
         return {n.id for n in view.nodes() if refusal(demand, n, load, filters) is None}
+
+
+def _waits_only_for_others(view: View, task: Task) -> bool:
+    """Whether a task lacks room, and its old task holds only room that no task can get."""
+    old = kept_predecessor(view, task)
+    node = view.node(old.node_id) if old is not None and old.node_id is not None else None
+    if node is None or not is_absent(view, node):
+        return False
+    demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
+    filters = relevant_filters(demand)
+    return all(refusal(demand, other, load, filters) is not None for other in view.nodes())
 
 
 def _can_use_volumes(view: View, volumes: VolumeHosts, task: Task, nodes: set[NodeID]) -> bool:

@@ -252,6 +252,24 @@ def test_two_services_can_swap_their_ports() -> None:
     assert world.running("s2", version=3)
 
 
+def test_old_task_on_a_paused_node_is_not_stopped_for_the_port_of_another_service() -> None:
+    update = Updating(ports=(HOST_PORT,))
+    world, update.has_image = update.world, True
+    paused = world.tables.node("n1")
+    world.put(replace(paused, spec=replace(paused.spec, availability="pause")))
+    update.add_node(2)
+    world.put(replace(update.service, spec=update.service.previous_spec))
+    world.put(make_service("s2", make_spec(name="other", ports=(HOST_PORT,))))
+    world.settle()
+    assert world.running("s2")
+    for identity, more in (("s2", {"reserve": make_resources(1, 999 * GIB)}), ("s1", {})):
+        service = world.tables.service(ServiceID(identity))
+        spec = make_spec(name=service.spec.name, image="app:3", ports=(HOST_PORT,), **more)
+        world.put(replace(service, spec=spec, spec_version=3))
+        world.settle(until=timedelta(seconds=10))
+    assert world.running("s1") == update.old
+
+
 def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
     cluster = Cluster(nodes=2)
     for node in tuple(cluster.tables.nodes()):
