@@ -2,7 +2,8 @@
 
 Each stop of a running task needs a visible reason: its service or slot is no longer wanted, its
 node cannot keep it, another task of its slot runs, or there is an update, which may have no
-more slots down at a time than its parallelism. Delayed tasks must not start too early.
+more slots down at a time than its parallelism. A slot whose new task has waited for an absent
+node does not count. Delayed tasks must not start too early.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,6 +12,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
+from manager.orchestration.tasks.readiness import waiting_of
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished, slot_key_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.view import creation_order, machine_of
@@ -25,12 +27,12 @@ from shoal.model.defaults import (
     restart_rule,
     update_rule,
 )
-from shoal.model.ids import NodeID, ServiceID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Service, Task
 from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState, UpdateOrder
+from shoal.model.states import Availability, NodeState, TaskState, UpdateOrder
 from tests.simulation.truth import STALE, Revision, ServiceState, Truth
 from tests.simulation.virtual_time import BEGIN
 
@@ -56,6 +58,7 @@ class Readiness:
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
         self._down: dict[SlotID, _Down] = {}
+        self._excused: set[TaskID] = set()
         self._shutdown_ended: dict[str, float] = {}
 
     def _recently_shutting_down(self, node: NodeID | None) -> bool:
@@ -70,6 +73,7 @@ class Readiness:
                 self._shutdown_ended[event.before.id] = revision.at
             if isinstance(event.after, Service) and event.after.update_status is None:
                 self._forget_failed_slots(event.after)
+        self._forget_excused_slots()
         tasks = [event for event in revision.events if isinstance(event.object, Task)]
         if not tasks:
             return
@@ -94,6 +98,22 @@ class Readiness:
             down = self._down.get(slot_id := (service.id, slot_key_of(task)))
             if down and down.settled and task.spec_version == down.version and task.ended:
                 del self._down[slot_id]
+
+    def _forget_excused_slots(self) -> None:
+        """A replica that waits for a down, drained or paused node leaves the update."""
+        view = self._truth.view
+        if all(
+            node.state is not NodeState.DOWN and node.spec.availability == Availability.ACTIVE
+            for node in view.nodes()
+        ):
+            return
+        for service in filter(
+            None, map(view.service, {t.service_id for t in view.pending_tasks()})
+        ):
+            for task in waiting_of(view, service).tasks:
+                if task.slot and task.status.state is TaskState.PENDING:
+                    self._excused.add(task.id)
+                    self._down.pop((service.id, slot_key_of(task)), None)
 
     # -- stops
 
@@ -135,8 +155,13 @@ class Readiness:
             for rule, held in zip(rules, recent_states, strict=True)
         ):
             self._truth.report(f"{name} was stopped before its successor ran (start-first)")
+        if any(other.id in self._excused for other in beside):
+            return
         slot_id = (task.service_id, slot_key_of(task))
-        self._down[slot_id] = _Down(service.spec_version, self._truth.now())
+        # The deadline of a successor that found no node has run while the old task was kept.
+        unplaced = (t for t in beside if t.status.state <= TaskState.ASSIGNED)
+        began = ((t.created_at - BEGIN).total_seconds() for t in unplaced)
+        self._down[slot_id] = _Down(service.spec_version, max(began, default=self._truth.now()))
         busy = [
             (key[1], down)
             for key, down in self._down.items()
