@@ -12,7 +12,7 @@ from shoal.model.assignment import Assignments, IngressSet, MeshPart
 from shoal.model.ids import NodeID
 
 
-class NodeLifecycleNetwork:
+class HostClusterNetwork:
     """The cluster's network on this host; other hosts' packets arrive at `underlay`.
 
     `underlay_mtu` is given for the WireGuard mesh, whose device may be missing for a while.

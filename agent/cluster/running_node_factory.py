@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.machine.description import MachineDescriber
-from agent.cluster.network import NodeLifecycleNetwork
+from agent.cluster.network import HostClusterNetwork
 from agent.cluster.node_description import NodeDescriber
 from agent.cluster.running_node import NodeLinks, RunningNode
 from agent.cluster.session.manager_session import Description
@@ -192,6 +192,6 @@ class RunningNodeFactory:
             histories=self.replication.histories(),
         )
 
-    def _cluster_network(self, host: HostConfig, node: NodeID) -> NodeLifecycleNetwork:
+    def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
         mtu = MESH_MTU if mesh_address(host) else 0
-        return NodeLifecycleNetwork(self._network, host.direct(host.data_path), node, mtu)
+        return HostClusterNetwork(self._network, host.direct(host.data_path), node, mtu)
