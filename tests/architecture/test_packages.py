@@ -8,7 +8,7 @@ MAX_MODULES = 30
 LISTS = {"manager/monitoring/problems": "a module for each kind of problem"}
 """Folders of like things, which grouping would not make easier to search."""
 
-STARTED_BY_PATH = (
+USED_BY_PATH = (
     "agent/backups/files/integrity_program.py",
     "agent/backups/files/sqlite_program.py",
     "agent/backups/files/view_program.py",
@@ -18,11 +18,14 @@ STARTED_BY_PATH = (
     "agent/logs/search/program.py",
     "agent/plugins/mount_program.py",
     "agent/replication/qemu/block_program.py",
+    "agent/runtime/oci/seccomp.json",
+    "agent/self_test/probe_program.py",
     "agent/volumes/child_calls.py",
     "manager/ingress/dns/program.py",
+    "shoal/cli/git_job/program.py",
     "shoal/common/backup/directory_program.py",
 )
-"""A daemon of 0.5.0 starts these as processes, also after pip or git has replaced its files."""
+"""A daemon of 0.5.0 starts or reads these, also after pip or git has replaced its files."""
 
 
 def modules_per_folder(*packages: str) -> Counter[str]:
@@ -48,5 +51,5 @@ def test_large_folders_are_grouped_by_subject() -> None:
     assert {name for name, count in folders.items() if count > MAX_MODULES} == set(LISTS)
 
 
-def test_programs_that_a_released_daemon_starts_have_not_moved() -> None:
-    assert [path for path in STARTED_BY_PATH if not (ROOT / path).exists()] == []
+def test_files_that_a_released_daemon_uses_have_not_moved() -> None:
+    assert [path for path in USED_BY_PATH if not (ROOT / path).exists()] == []

@@ -1,7 +1,7 @@
 """Compiles a container's seccomp filter into the format that runc takes. Pure.
 
-The default profile, `seccomp.json`, was derived from Debian's golang-github-containers-common
-(Apache-2.0), and changed to allow the same calls as Docker's default. Calls that create or
+The default profile, `../seccomp.json`, derives from Debian's golang-github-containers-common
+(Apache-2.0), and was changed to allow the same calls as Docker's default. Calls that create or
 enter namespaces and mounts need CAP_SYS_ADMIN (`clone` is allowed without namespace flags, and
 `clone3` returns ENOSYS so that libc falls back to `clone`). Socket families are listed without
 AF_ALG (38) and AF_VSOCK (40); a rule "greater than 40" would let them through with a high bit
@@ -73,7 +73,8 @@ class Profile(msgspec.Struct, frozen=True, rename="camel"):
 
 def default_profile() -> Profile:
     """Return the default profile, which is part of this package."""
-    text = Path(__file__).with_name("seccomp.json").read_bytes()
+    # COMPAT(peer 0.5): Its agent reads this path, also after pip or git has replaced its files.
+    text = Path(__file__).parent.with_name("seccomp.json").read_bytes()
     return msgspec.json.decode(text, type=Profile)
 
 
