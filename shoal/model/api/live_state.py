@@ -104,7 +104,7 @@ class ServiceRow(FullJSON, frozen=True, kw_only=True):
     version: int
     updated_at: datetime
     can_roll_back: bool
-    has_ended: bool
+    has_ended: bool = False
     rollout: RolloutRow | None
     scaling: ScalingStatus | None = None
     canary: str = ""
