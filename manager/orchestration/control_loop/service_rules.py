@@ -170,7 +170,17 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
     return ()
 
 
-prepared_task = tasks_or_their_node | _prepared_first
+@on_change_of(Task)
+def _freed_room(event: Event, view: View) -> Iterable[str]:
+    """Wake the services whose held tasks lack a node, when any task leaves."""
+    after = event.after
+    if isinstance(after, Task) and after.wanted and not after.ended:
+        return ()
+    held = (task for task in view.pending_tasks() if task.desired_state is TaskState.READY)
+    return [task.service_id for task in held]
+
+
+prepared_task = tasks_or_their_node | _prepared_first | _freed_room
 
 
 @on_change_of(Node, NodeShutdown)

@@ -279,3 +279,31 @@ def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
     cluster.deploy(placement=Placement(constraints=(f"node.labels.is=={other}",)))
     service = cluster.tables.service_named("db")
     assert [task.node_id for task in cluster.running(service.id)] == [other]
+
+
+def test_old_task_on_a_paused_node_stops_once_another_service_has_left_its_port() -> None:
+    def change(name: str, number: int) -> None:
+        service, port = (
+            cluster.tables.service_named(name),
+            replace(HOST_PORT, published_port=number),
+        )
+        endpoint = make_spec(ports=(port,)).endpoint_spec
+        spec = replace(with_image(service.spec, "app:2"), endpoint_spec=endpoint)
+        cluster.put(replace(service, spec=spec, spec_version=service.spec_version + 1))
+
+    cluster = Cluster(nodes=2)
+    for node in tuple(cluster.tables.nodes()):
+        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster.deploy(ports=(HOST_PORT,))
+    other = Placement(constraints=(f"node.labels.is=={cluster.record().secondary}",))
+    for name, number in (("web", 80), ("api", 81)):
+        port = replace(HOST_PORT, published_port=number)
+        cluster.deploy(name, volumes="", ports=(port,), placement=other)
+    paused = cluster.tables.node(cluster.place())
+    cluster.put(replace(paused, spec=replace(paused.spec, availability="pause")))
+    cluster.run()
+    for name, number in (("db", 80), ("web", 81), ("api", 82)):
+        change(name, number)
+    cluster.run(20)
+    running = cluster.running(cluster.tables.service_named("db").id)
+    assert paused.id not in [task.node_id for task in running]
