@@ -123,10 +123,13 @@ class Readiness:
         for before, _ in revision.stops():
             slot_id = (before.service_id, slot_key_of(before))
             last[slot_id] = max(last.get(slot_id, before), before, key=creation_order)
+        before = (event.before for event in revision.events if isinstance(event.before, Task))
+        unplaced = {task.id for task in before if task.status.state is TaskState.PENDING}
         for task in last.values():
-            self._stopped(task)
+            self._stopped(task, unplaced)
 
-    def _stopped(self, task: Task) -> None:
+    def _stopped(self, task: Task, unplaced: set[TaskID]) -> None:
+        """`unplaced`: the changed tasks that had no node before this revision."""
         service = self._truth.view.service(task.service_id)
         if service is None or is_job(service.spec) or self._truth.recently_unfit(task.node_id):
             return
@@ -155,12 +158,12 @@ class Readiness:
             for rule, held in zip(rules, recent_states, strict=True)
         ):
             self._truth.report(f"{name} was stopped before its successor ran (start-first)")
-        if any(other.id in self._excused for other in beside):
+        watched = {slot.task for slot in service.update.slots} if service.update else set()
+        if any(other.id in self._excused - watched for other in beside):
             return
         slot_id = (task.service_id, slot_key_of(task))
         # The deadline of a successor that found no node has run while the old task was kept.
-        unplaced = (t for t in beside if t.status.state <= TaskState.ASSIGNED)
-        began = ((t.created_at - BEGIN).total_seconds() for t in unplaced)
+        began = ((t.created_at - BEGIN).total_seconds() for t in beside if t.id in unplaced)
         self._down[slot_id] = _Down(service.spec_version, max(began, default=self._truth.now()))
         busy = [
             (key[1], down)
