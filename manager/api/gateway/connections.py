@@ -8,7 +8,6 @@ import asyncio
 import socket
 import ssl
 from collections import Counter
-from collections.abc import Callable
 from contextlib import closing
 from typing import NamedTuple
 
@@ -18,6 +17,7 @@ from manager.access.dashboard_domain import OwnDomain
 from manager.access.settings import Settings
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_connection import ClientConnection, ClientConnections
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.tls import server_context_of
 from shoal.common.pki.tls_stream import TlsStream
@@ -51,7 +51,7 @@ class Connections:
         self._domain = domain
         self._peers: dict[asyncio.BaseTransport | None, Peer] = {}
         self._open: Counter[str] = Counter()
-        self._unasked: dict[asyncio.StreamWriter, str] = {}
+        self._unasked: dict[ClientConnection, str] = {}
         """The addresses of the connections that were not asked for a client certificate."""
         self._contexts: dict[tuple[str, bool], ssl.SSLContext] = {}
 
@@ -70,7 +70,7 @@ class Connections:
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        http: Callable[[], asyncio.BaseProtocol],
+        http: ClientConnections,
     ) -> None:
         address = (writer.get_extra_info("peername") or ("",))[0]
         if self._open[address] >= MAX_PER_ADDRESS or self._open.total() >= MAX_CONNECTIONS:
@@ -80,12 +80,12 @@ class Connections:
         try:
             enable_keep_alive(writer.get_extra_info("socket"))
             context = self._context()
-            if context.verify_mode == ssl.CERT_NONE:
-                self._unasked[writer] = address
+            asks = context.verify_mode != ssl.CERT_NONE
             client = TlsStream(context, reader, writer)
             try:
-                await self._handshake(client, address, asks=writer not in self._unasked)
-                await self._relay(client, Peer(address, client.peer_certificate), http)
+                await self._handshake(client, address, asks=asks)
+                peer = Peer(address, client.peer_certificate)
+                await self._relay(client, peer, http, asked=asks)
             except OSError as error:  # includes ssl.SSLError and TimeoutError
                 _log.debug("TLS client refused", peer=address, reason=str(error))
             await client.end()
@@ -93,7 +93,6 @@ class Connections:
             _log.exception("TLS connection failed")
         finally:
             self._open -= Counter([address])
-            self._unasked.pop(writer, None)
             writer.close()
 
     async def _handshake(self, client: TlsStream, address: str, *, asks: bool) -> None:
@@ -107,13 +106,13 @@ class Connections:
             async with asyncio.timeout(_HANDSHAKE_SECONDS):
                 await client.handshake()
         except OSError:
-            for writer, other in self._unasked.items():
+            for connection, other in self._unasked.items():
                 if asks and other == address:
-                    writer.close()
+                    connection.close_when_idle()
             raise
 
     async def _relay(
-        self, client: TlsStream, peer: Peer, http: Callable[[], asyncio.BaseProtocol]
+        self, client: TlsStream, peer: Peer, http: ClientConnections, *, asked: bool
     ) -> None:
         ours, theirs = socket.socketpair()
         try:
@@ -122,13 +121,17 @@ class Connections:
             theirs.close()
             raise
         with closing(writer):
-            served, _ = await asyncio.get_running_loop().connect_accepted_socket(http, theirs)
+            loop = asyncio.get_running_loop()
+            served, connection = await loop.connect_accepted_socket(http, theirs)
             self._peers[served] = peer
+            if not asked:
+                self._unasked[connection] = peer.address
             try:
                 server = reverse_proxy.PlainUpstream(reader, writer)
                 await reverse_proxy.copy_both_ways(client, server, upgraded=True)
             finally:
                 del self._peers[served]
+                self._unasked.pop(connection, None)
                 served.close()
 
     def _context(self) -> ssl.SSLContext:

@@ -18,6 +18,7 @@ from manager.api.gateway.proxy import ProxyHandlers
 from manager.api.gateway.webhooks import Webhooks
 from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_connection import ClientConnections
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
@@ -39,7 +40,7 @@ class DashboardServer(TaskOwner):
         limits = RequestLimits(upstream, backend.host_resources, backend.checks)
         self._gateway = Gateway(access, upstream, limits)
         self._webhooks = Webhooks(backend, self._start_task)
-        self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
+        self._http = asyncio.Future[ClientConnections]()
 
     @override
     async def __aenter__(self) -> Self:

@@ -35,7 +35,7 @@ class ClientConnections(web.Server):
     """The connection factory of one listener."""
 
     @override
-    def __call__(self) -> RequestHandler:
+    def __call__(self) -> "ClientConnection":
         return ClientConnection(self)
 
     @override
@@ -57,11 +57,18 @@ class ClientConnections(web.Server):
 class ClientConnection(RequestHandler):
     """Responds to malformed HTTP with an error in Docker's format."""
 
-    __slots__ = ("_rejected",)
+    __slots__ = ("_is_last_request", "_rejected")
 
     def __init__(self, server: web.Server) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), **_OPTIONS)
         self._rejected = False
+        self._is_last_request = False
+
+    def close_when_idle(self) -> None:
+        """Close now, or after the current response. `close` would cut off a request's body."""
+        self._is_last_request = True
+        if self._waiter is not None and not self._waiter.done():
+            self.force_close()
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -96,6 +103,8 @@ class ClientConnection(RequestHandler):
         If a socket is closed with unread input, the kernel drops the response that the client
         has not read yet.
         """
+        if self._is_last_request:
+            resp.force_close()
         finished = await super().finish_response(request, resp, start_time)
         if self._rejected and self.transport is not None:
             if self.transport.can_write_eof():

@@ -108,10 +108,10 @@ class EngineServer:
         await web.SockSite(await self._runner(None), bound, backlog=_BACKLOG).start()
         self._sockets.append(bound)
 
-    async def protocol_factory(self) -> web.Server:
+    async def protocol_factory(self) -> ClientConnections:
         """Return a protocol factory for connections the caller accepts itself."""
         server = (await self._runner(None)).server
-        assert server is not None  # noqa: S101 - the runner is set up
+        assert isinstance(server, ClientConnections)  # noqa: S101 - the runner is set up
         return server
 
     @asynccontextmanager
