@@ -12,6 +12,7 @@ from typing import Any
 from unittest.mock import patch
 
 from agent.cluster.session.manager_session import Session
+from agent.cluster.tasks.task_journal import NO_STAMP
 from proto import dispatcher_pb2
 from shoal.cli.__main__ import main
 from shoal.common.clock import SystemClock
@@ -51,10 +52,11 @@ def _replay_first_assignments(switches: Path) -> None:
 
 
 def _take_any_stamp() -> None:
-    from agent.cluster.tasks.worker import Worker
-    from tests.simulation.planted_faults import TakesAnyStamp
-
-    patch.object(Worker, "stamp", TakesAnyStamp.stamp).start()
+    """Compare with neither the applied stamp nor that of a message in the same batch."""
+    merge = Session._merge_message
+    patch.object(
+        Session, "_merge_message", lambda session, message, _: merge(session, message, NO_STAMP)
+    ).start()
 
 
 def _update_all_at_once() -> None:

@@ -28,7 +28,7 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from proto import dispatcher_pb2
 from proto.convert import to_message
-from shoal.model.assignment import Payload, Stamp
+from shoal.model.assignment import Payload
 from shoal.model.changes import Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
@@ -40,7 +40,6 @@ from shoal.model.spec.service import (
     UpdateConfig,
 )
 from shoal.model.states import TaskState
-from tests.simulation.hosts import NO_STAMP
 
 Decide = Callable[[View, str, datetime, IdSource], Decision]
 
@@ -281,15 +280,6 @@ too_many_completions = _with_jobs("jobs", _more_completions)
 
 
 # -- parts of managers and agents
-
-
-class TakesAnyStamp(Worker):
-    """An agent that accepts assignments with any stamp, even outdated ones."""
-
-    @property
-    @override
-    def stamp(self) -> Stamp:
-        return NO_STAMP
 
 
 def claim_no_volumes(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
