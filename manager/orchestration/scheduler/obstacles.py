@@ -92,12 +92,17 @@ def _nodes_without_old_tasks(view: View, tasks: Sequence[Task]) -> set[NodeID]:
 
     Those of other services count too, because two services may swap their ports or nodes.
     """
+    kept = (kept_predecessor(view, pending) for pending in view.pending_tasks())
+    return _suitable_nodes(view, tasks, without=[old for old in kept if old is not None])
+
+
+def _suitable_nodes(view: View, tasks: Sequence[Task], without: Sequence[Task]) -> set[NodeID]:
+    """Return the nodes that suit the tasks if those in `without` stop."""
     demand, load = demand_of(tasks[0].service_spec, _counts(view, tasks)), Load(view)
     filters = relevant_filters(demand)
     with ExitStack() as stack:
-        for pending in view.pending_tasks():
-            if (old := kept_predecessor(view, pending)) is not None:
-                stack.enter_context(load.without_resources_of(old))
+        for old in without:
+            stack.enter_context(load.without_resources_of(old))
         return {n.id for n in view.nodes() if refusal(demand, n, load, filters) is None}
 
 
@@ -107,9 +112,7 @@ def _waits_only_for_others(view: View, task: Task) -> bool:
     node = view.node(old.node_id) if old is not None and old.node_id is not None else None
     if node is None or not is_absent(view, node):
         return False
-    demand, load = demand_of(task.service_spec, _counts(view, [task])), Load(view)
-    filters = relevant_filters(demand)
-    return all(refusal(demand, other, load, filters) is not None for other in view.nodes())
+    return not _suitable_nodes(view, [task], without=())
 
 
 def _can_use_volumes(view: View, volumes: VolumeHosts, task: Task, nodes: set[NodeID]) -> bool:
