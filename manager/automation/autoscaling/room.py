@@ -12,8 +12,7 @@ from shoal.model.stored_causes import NO_ROOM, parse_cause
 def room_for_replicas(view: View, service: Service, replicas: int) -> int:
     """Return the number that a service with `replicas` may grow to.
 
-    `max_replicas_per_node` is counted here, because the scheduler applies it to each version
-    separately: during an update it would place replicas that the new version has no room for.
+    `max_replicas_per_node` is counted here, so that no replica is added that would only wait.
     """
     if any(map(_is_unplaced, view.tasks_of_service(service.id))):
         return replicas
