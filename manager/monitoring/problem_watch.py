@@ -39,8 +39,9 @@ from shoal.model.ingress.floating_ip import FloatingIPStatus
 _MANY_SUSPECTS = 50
 _GIT_LINES = 20
 _QUORUM_SECONDS = 1.5
-_USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
-"""Minimum seconds between node polls; shorter with the ingress on, as routes fail fast."""
+_USAGE_SECONDS, _URGENT_USAGE_SECONDS = 30.0, 10.0
+"""Minimum seconds between node polls. Routes of the ingress fail fast, and a silent node may
+only have been restarting."""
 _FLOATING_IP_SECONDS = 5.0
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
@@ -91,7 +92,8 @@ class ProblemWatch:
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
         now = monotonic()
-        pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
+        is_urgent = active_settings(self._view) or self.hosts.silent
+        pause = _URGENT_USAGE_SECONDS if is_urgent else _USAGE_SECONDS
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             self._asked_at = now  # first: a short term must not spend all its time waiting
             await self.hosts.ask(searches=self._is_eager)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.state.view import View, is_lost
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
+    LOST_HOST,
     NO_QUORUM,
     NO_REPORT,
     OF_CRON_RUN,
@@ -73,6 +74,16 @@ def unknown_causes(view: View, problems: Sequence[Problem]) -> tuple[str, ...]:
     return (*of_nodes, *(OUTSIDE_VOLUMES + name for name in sorted(services)))
 
 
+def unsettled_causes(view: View, problems: Sequence[Problem]) -> set[str]:
+    """Return the IDs that the loss of each connected but unresponsive node would have.
+
+    An overloaded node alternates between the two states faster than an alert's delay.
+    """
+    of_nodes = (p for p in problems if p.id == NO_REPORT or p.id.startswith(_UNREACHABLE))
+    names = {name for problem in of_nodes for name in problem.hosts}
+    return {LOST_HOST + node.id for node in view.nodes() if node.name in names}
+
+
 class Tracker:
     """Fires an alert once a problem has lasted for the delay, and resolves it likewise.
 
@@ -100,8 +111,12 @@ class Tracker:
         now: datetime,
         delay: timedelta,
         unknown: tuple[str, ...] = (),
+        unsettled: Container[str] = (),
     ) -> None:
-        """Advance the timers. A cause that starts with one of `unknown` is never gone."""
+        """Advance the timers. A cause that starts with one of `unknown` is never gone.
+
+        The delay of an `unsettled` cause keeps running, but its alert may resolve.
+        """
         self.problems = {p.id: p for p in problems if is_alerted(p)}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
         suffering = {
@@ -119,6 +134,7 @@ class Tracker:
             and suffering.intersection(alert.services)
         }
         unsure = {cause for cause in (*firing, *self.appeared) if cause.startswith(unknown)}
+        unsure.update(cause for cause in self.appeared if cause in unsettled)
         present = self.problems.keys() | unsure
         appeared = _timers(present - firing.keys(), self.appeared, now)
         vanished = _timers(firing.keys() - present - lasting, self.vanished, now)

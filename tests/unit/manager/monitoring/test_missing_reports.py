@@ -56,6 +56,16 @@ async def test_node_without_a_report_is_named_at_once_and_alerted_later(
         assert await of_nodes(watch.current()) == []
 
 
+async def test_silent_node_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    answer_with(monkeypatch, "fails")
+    async with running_manager(clock=VirtualClock()) as made:
+        watch = ProblemWatch(made.operations, made.agents, made.clock)
+        assert await of_nodes(watch.current())
+        answer_with(monkeypatch, "reports")
+        await asyncio.sleep(10)
+        assert await of_nodes(watch.current()) == []
+
+
 async def test_nodes_are_unreported_until_they_answer_also_without_the_route(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

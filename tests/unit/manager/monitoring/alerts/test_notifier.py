@@ -382,6 +382,29 @@ async def test_alert_is_not_resolved_while_its_node_does_not_report(cause: str) 
         ]
 
 
+@pytest.mark.parametrize("between", [NO_REPORT, f"unreachable/{MANAGER2}", None])
+async def test_node_that_keeps_reconnecting_is_alerted_unless_it_reports(between) -> None:
+    async with alerting() as lab:
+        lost = problem(f"host/{MANAGER2}", "host-lost", hosts=("m2",))
+        silent = [problem(between, "node-unreachable", hosts=("m2",))] if between else []
+        sent = []
+        for _ in range(4):
+            sent += await lab.sent_during(7, lost)
+            sent += await lab.sent_during(10, *silent)
+        assert [(one.cause, one.status) for one in sent] == (
+            [(lost.id, "firing")] if between else []
+        )
+
+
+async def test_lost_node_that_returns_unreachable_is_alerted_as_that() -> None:
+    async with alerting() as lab:
+        lost = problem(f"host/{MANAGER2}", "host-lost", hosts=("m2",))
+        cut_off = problem(f"unreachable/{MANAGER2}", "node-unreachable", hosts=("m2",))
+        await lab.sent_during(20, lost)
+        sent = {(one.cause, one.status) for one in await lab.sent_during(20, cut_off)}
+        assert sent == {(lost.id, "resolved"), (cut_off.id, "firing")}
+
+
 def test_alert_fires_after_its_delay_when_the_clock_was_set_back() -> None:
     tracker, delay = Tracker((), lambda problem: problem.id), timedelta(seconds=15)
     for second in (10**6, 0, 15):
