@@ -67,6 +67,7 @@ class ClientConnection(RequestHandler):
     def close_when_idle(self) -> None:
         """Close now, or after the current response. `close` would cut off a request's body."""
         self._is_last_request = True
+        self.keep_alive(False)
         if self._waiter is not None and not self._waiter.done():
             self.force_close()
 
@@ -103,9 +104,9 @@ class ClientConnection(RequestHandler):
         If a socket is closed with unread input, the kernel drops the response that the client
         has not read yet.
         """
+        finished = await super().finish_response(request, resp, start_time)
         if self._is_last_request:
             resp.force_close()
-        finished = await super().finish_response(request, resp, start_time)
         if self._rejected and self.transport is not None:
             if self.transport.can_write_eof():
                 self.transport.write_eof()

@@ -266,3 +266,26 @@ async def test_streaming_client_does_not_delay_shutdown(
             await reader.readuntil(b"first")
         await reader.read()
         writer.close()
+
+
+@pytest.mark.parametrize("unsent", [b"", b"x"], ids=["response drains", "body is discarded"])
+async def test_connection_that_is_told_to_close_late_finishes_its_response(unsent) -> None:
+    size = 10 if unsent else 4 << 20
+
+    async def large(_: Call) -> web.StreamResponse:
+        return web.Response(body=bytes(size))
+
+    table = router()
+    table.add("POST", "/large", large)
+    async with asyncio.timeout(5), EngineServer(table) as server:
+        accepted, client = socket.socketpair()
+        loop, factory = asyncio.get_running_loop(), await server.protocol_factory()
+        _, connection = await loop.connect_accepted_socket(factory, accepted)
+        reader, writer = await asyncio.open_connection(sock=client)
+        writer.write(b"POST /large HTTP/1.1\r\nHost: d\r\n")
+        writer.write(b"Content-Length: %d\r\n\r\n" % len(unsent))
+        await reader.readuntil(b"\r\n\r\n")
+        connection.close_when_idle()
+        writer.write(unsent)
+        assert await reader.read() == bytes(size)
+        writer.close()
