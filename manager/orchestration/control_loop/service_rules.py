@@ -172,12 +172,20 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Task)
 def _freed_room(event: Event, view: View) -> Iterable[str]:
-    """Wake the services whose held tasks lack a node, when any task leaves."""
-    after = event.after
-    if isinstance(after, Task) and after.wanted and not after.ended:
+    """Wake the services whose held tasks lack a node, when any task leaves or is to leave."""
+    if not _frees_room(event.before, event.after):
         return ()
     held = (task for task in view.pending_tasks() if task.desired_state is TaskState.READY)
     return [task.service_id for task in held]
+
+
+def _frees_room(before: object, after: object) -> bool:
+    """Whether a task stops or goes, or is a new one whose old task is kept."""
+    if not isinstance(before, Task):
+        return isinstance(after, Task) and parse_cause(after.reason).kind is Why.IMAGE_FIRST
+    if not isinstance(after, Task):
+        return not before.ended
+    return (before.wanted, before.ended) != (after.wanted, after.ended)
 
 
 prepared_task = tasks_or_their_node | _prepared_first | _freed_room

@@ -26,12 +26,7 @@ def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[Ta
 
     `tasks` are pending tasks of one spec.
     """
-    nodes = _nodes_without_old_tasks(view, tasks)
-    if nodes and pinned_volumes(view, tasks[0]):
-        volumes = VolumeHosts(view)
-        tasks = [task for task in tasks if _can_use_volumes(view, volumes, task, nodes)]
-    tasks = [task for task in tasks if (task.node_id in nodes if task.node_id else nodes)]
-    tasks = [task for task in tasks if not _waits_only_for_others(view, task)]
+    tasks = _fitting_without_old_tasks(view, tasks)
     if not tasks:
         return set()
     groups = SchedulingPass(view, now).schedule_or_report_failure(tasks)
@@ -87,23 +82,43 @@ def _counts(view: View, tasks: Sequence[Task]) -> Mapping[NodeID, int]:
     return counts.per_node
 
 
-def _nodes_without_old_tasks(view: View, tasks: Sequence[Task]) -> set[NodeID]:
-    """Return the nodes that suit the tasks if all old tasks with pending successors stop.
+def _fitting_without_old_tasks(view: View, tasks: Sequence[Task]) -> list[Task]:
+    """Return the tasks that a node suits once the old tasks with pending successors stop.
 
-    Those of other services count too, because two services may swap their ports or nodes.
+    Those of other services count too, because two services may swap their ports or nodes. But
+    an old task stays if its successor would not fit, and that may keep further ones.
     """
-    kept = (kept_predecessor(view, pending) for pending in view.pending_tasks())
-    return _suitable_nodes(view, tasks, without=[old for old in kept if old is not None])
+    own = {task.id for task in tasks}
+    pairs = [(new, old) for new in view.pending_tasks() if (old := kept_predecessor(view, new))]
+    while True:
+        load = Load(view)
+        with ExitStack() as stack:
+            for _, old in pairs:
+                stack.enter_context(load.without_resources_of(old))
+            if not (fitting := _fitting(view, tasks, load)):
+                return []
+            others = (new for new, _ in pairs if new.id not in own)
+            fit = {t.id for t in fitting} | {t.id for t in others if _fitting(view, [t], load)}
+        stopping = [(new, old) for new, old in pairs if new.id in fit]
+        if len(stopping) == len(pairs):
+            return fitting
+        pairs = stopping
 
 
-def _suitable_nodes(view: View, tasks: Sequence[Task], without: Sequence[Task]) -> set[NodeID]:
-    """Return the nodes that suit the tasks if those in `without` stop."""
-    demand, load = demand_of(tasks[0].service_spec, _counts(view, tasks)), Load(view)
+def _fitting(view: View, tasks: Sequence[Task], load: Load) -> list[Task]:
+    """Return those pending tasks of one spec that a node suits under this load."""
+    nodes = _suitable_nodes(view, tasks, load)
+    if nodes and pinned_volumes(view, tasks[0]):
+        volumes = VolumeHosts(view)
+        tasks = [task for task in tasks if _can_use_volumes(view, volumes, task, nodes)]
+    tasks = [task for task in tasks if (task.node_id in nodes if task.node_id else nodes)]
+    return [task for task in tasks if not _waits_only_for_others(view, task)]
+
+
+def _suitable_nodes(view: View, tasks: Sequence[Task], load: Load) -> set[NodeID]:
+    demand = demand_of(tasks[0].service_spec, _counts(view, tasks))
     filters = relevant_filters(demand)
-    with ExitStack() as stack:
-        for old in without:
-            stack.enter_context(load.without_resources_of(old))
-        return {n.id for n in view.nodes() if refusal(demand, n, load, filters) is None}
+    return {n.id for n in view.nodes() if refusal(demand, n, load, filters) is None}
 
 
 def _waits_only_for_others(view: View, task: Task) -> bool:
@@ -112,7 +127,7 @@ def _waits_only_for_others(view: View, task: Task) -> bool:
     node = view.node(old.node_id) if old is not None and old.node_id is not None else None
     if node is None or not is_absent(view, node):
         return False
-    return not _suitable_nodes(view, [task], without=())
+    return not _suitable_nodes(view, [task], Load(view))
 
 
 def _can_use_volumes(view: View, volumes: VolumeHosts, task: Task, nodes: set[NodeID]) -> bool:

@@ -307,3 +307,29 @@ def test_old_task_on_a_paused_node_stops_once_another_service_has_left_its_port(
     cluster.run(20)
     running = cluster.running(cluster.tables.service_named("db").id)
     assert paused.id not in [task.node_id for task in running]
+
+
+@pytest.mark.parametrize("order", [("api", "db"), ("db", "api")])
+def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> None:
+    def deploy(name: str, number: int, **more) -> None:
+        port = replace(HOST_PORT, published_port=number)
+        cluster.deploy(name, volumes="", ports=(port,), **more)
+
+    cluster = Cluster(nodes=1)
+    for node in tuple(cluster.tables.nodes()):
+        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    deploy("api", 82)
+    deploy("db", 80)
+    api = cluster.tables.service_named("api").id
+    old = [task.id for task in cluster.running(api)]
+    nowhere = Placement(constraints=("node.labels.is==typo",))
+    for name in order:
+        deploy(name, 80, placement=nowhere if name == "db" else None)
+    cluster.run(3600)
+    assert [task.id for task in cluster.running(api)] == old
+
+    deploy("db", 82)
+    cluster.run(20)
+    (new,) = cluster.running(api)
+    assert new.id not in old
+    assert cluster.running(cluster.tables.service_named("db").id)
