@@ -40,8 +40,8 @@ _MANY_SUSPECTS = 50
 _GIT_LINES = 20
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _URGENT_USAGE_SECONDS = 30.0, 10.0
-"""Minimum seconds between node polls. Routes of the ingress fail fast, and a silent node may
-only have been restarting."""
+"""Minimum seconds between node polls. Shorter with the ingress on, as routes fail fast, and
+while a report is missing."""
 _FLOATING_IP_SECONDS = 5.0
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
@@ -92,7 +92,7 @@ class ProblemWatch:
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
         now = monotonic()
-        is_urgent = active_settings(self._view) or self.hosts.silent
+        is_urgent = active_settings(self._view) or self.hosts.unreported
         pause = _URGENT_USAGE_SECONDS if is_urgent else _USAGE_SECONDS
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             self._asked_at = now  # first: a short term must not spend all its time waiting

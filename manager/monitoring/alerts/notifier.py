@@ -15,12 +15,7 @@ import structlog
 from manager.monitoring.alerts import records, summaries
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver, Outbox
-from manager.monitoring.alerts.rules import (
-    Tracker,
-    settings_of,
-    unknown_causes,
-    unsettled_causes,
-)
+from manager.monitoring.alerts.rules import Tracker, settings_of, unknown_causes
 from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from manager.store.commit import OUTCOME_SECONDS
@@ -70,8 +65,7 @@ class _Notifier:
     def _observe(self, tracker: Tracker, problems: Sequence[Problem]) -> None:
         delay = timedelta(seconds=settings_of(self._memory).delay)
         unknown = unknown_causes(self._memory, problems)
-        unsettled = unsettled_causes(self._memory, problems)
-        tracker.observe(problems, self._clock.now(), delay, unknown, unsettled)
+        tracker.observe(problems, self._clock.now(), delay, unknown)
 
     async def _retire(self, tracker: Tracker) -> None:
         """Stop tracking finished alerts once they are stored."""

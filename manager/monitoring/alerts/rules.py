@@ -5,10 +5,10 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.state.serving import is_down
 from manager.state.view import View, is_lost
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
-    LOST_HOST,
     NO_QUORUM,
     NO_REPORT,
     OF_CRON_RUN,
@@ -65,23 +65,11 @@ def unknown_causes(view: View, problems: Sequence[Problem]) -> tuple[str, ...]:
     silent = {name for p in problems if p.id == NO_REPORT for name in p.hosts}
     cut_off = {name for p in problems if p.id.startswith(_UNREACHABLE) for name in p.hosts}
     unheard = [n for n in view.nodes() if is_lost(n) or n.name in silent or n.name in cut_off]
-    of_nodes = (
-        prefix + node.id
-        for node in unheard
-        for prefix in (*_FROM_REPORTS, *([_UNREACHABLE] if node.name in silent else []))
-    )
+    of_nodes = [prefix + node.id for node in unheard for prefix in _FROM_REPORTS]
+    # An overloaded node is unreachable and lost in turns, each for less than an alert's delay.
+    of_nodes += [_UNREACHABLE + node.id for node in unheard if not is_down(node)]
     services = {task.service_spec.name for n in unheard for task in view.tasks_of_node(n.id)}
     return (*of_nodes, *(OUTSIDE_VOLUMES + name for name in sorted(services)))
-
-
-def unsettled_causes(view: View, problems: Sequence[Problem]) -> set[str]:
-    """Return the IDs that the loss of each connected but unresponsive node would have.
-
-    An overloaded node alternates between the two states faster than an alert's delay.
-    """
-    of_nodes = (p for p in problems if p.id == NO_REPORT or p.id.startswith(_UNREACHABLE))
-    names = {name for problem in of_nodes for name in problem.hosts}
-    return {LOST_HOST + node.id for node in view.nodes() if node.name in names}
 
 
 class Tracker:
@@ -111,12 +99,8 @@ class Tracker:
         now: datetime,
         delay: timedelta,
         unknown: tuple[str, ...] = (),
-        unsettled: Container[str] = (),
     ) -> None:
-        """Advance the timers. A cause that starts with one of `unknown` is never gone.
-
-        The delay of an `unsettled` cause keeps running, but its alert may resolve.
-        """
+        """Advance the timers. A cause that starts with one of `unknown` is never gone."""
         self.problems = {p.id: p for p in problems if is_alerted(p)}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
         suffering = {
@@ -134,7 +118,6 @@ class Tracker:
             and suffering.intersection(alert.services)
         }
         unsure = {cause for cause in (*firing, *self.appeared) if cause.startswith(unknown)}
-        unsure.update(cause for cause in self.appeared if cause in unsettled)
         present = self.problems.keys() | unsure
         appeared = _timers(present - firing.keys(), self.appeared, now)
         vanished = _timers(firing.keys() - present - lasting, self.vanished, now)

@@ -19,7 +19,7 @@ from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.unattended_tasks import keeps_requests
 from manager.state.view import View, contact_address_of, has_mesh, is_lost
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.problems import LOST_HOST, Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.routes.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.api.self_test import MEMORY_REMEDY
 from shoal.model.defaults import ingress_ports, protocol_of
@@ -82,7 +82,7 @@ def lost_host(
     giving_up = (*recovery.actions, *by_hand, *empty, *_removals(node))
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
-        id=LOST_HOST + node.id,
+        id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"Node {name} {state}{at_risk}",
@@ -110,7 +110,7 @@ def _is_reconnecting(node: Node) -> bool:
 
 def _reconnecting(node: Node, troubles: Sequence[Trouble]) -> Problem:
     return Problem(
-        id=LOST_HOST + node.id,
+        id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(Severity.WARNING, *(trouble.severity for trouble in troubles)),
         title=f"Node {node.name} is reconnecting",

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.monitoring.alerts.configuration import Configuration
@@ -20,7 +21,7 @@ from manager.monitoring.alerts.notifier import (
 )
 from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
-from manager.monitoring.alerts.rules import Tracker
+from manager.monitoring.alerts.rules import Tracker, unknown_causes
 from manager.monitoring.alerts.status import alerts_status
 from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context, Reconcile
@@ -36,7 +37,8 @@ from shoal.model.changes import Create, Delete
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.problems.alerts import AlertChannel, AlertSilence
-from tests.builders import at, make_service
+from shoal.model.states import NodeState
+from tests.builders import at, make_node, make_service, tables
 from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.manager_api import MANAGER2, ME, Manager, running_manager
@@ -382,27 +384,26 @@ async def test_alert_is_not_resolved_while_its_node_does_not_report(cause: str) 
         ]
 
 
-@pytest.mark.parametrize("between", [NO_REPORT, f"unreachable/{MANAGER2}", None])
-async def test_node_that_keeps_reconnecting_is_alerted_unless_it_reports(between) -> None:
-    async with alerting() as lab:
-        lost = problem(f"host/{MANAGER2}", "host-lost", hosts=("m2",))
-        silent = [problem(between, "node-unreachable", hosts=("m2",))] if between else []
-        sent = []
-        for _ in range(4):
-            sent += await lab.sent_during(7, lost)
-            sent += await lab.sent_during(10, *silent)
-        assert [(one.cause, one.status) for one in sent] == (
-            [(lost.id, "firing")] if between else []
-        )
+@pytest.mark.parametrize("lost_seconds", [4, 12])
+def test_silent_node_that_keeps_reconnecting_has_one_alert(lost_seconds: int) -> None:
+    tracker, delay = Tracker((), lambda problem: problem.id), timedelta(seconds=15)
+    lost = problem("host/n1", "host-lost", hosts=("n1",))
+    silent = problem("unreachable/n1", "node-unreachable", hosts=("n1",))
 
+    def observe(second: int, found: Problem, **node: Any) -> list[tuple[str, bool]]:
+        view = tables(replace(make_node("n1"), **node))
+        tracker.observe([found], at(second), delay, unknown_causes(view, [found]))
+        return [(one.cause, one.resolved_at is None) for one in tracker.alerts.values()]
 
-async def test_lost_node_that_returns_unreachable_is_alerted_as_that() -> None:
-    async with alerting() as lab:
-        lost = problem(f"host/{MANAGER2}", "host-lost", hosts=("m2",))
-        cut_off = problem(f"unreachable/{MANAGER2}", "node-unreachable", hosts=("m2",))
-        await lab.sent_during(20, lost)
-        sent = {(one.cause, one.status) for one in await lab.sent_during(20, cut_off)}
-        assert sent == {(lost.id, "resolved"), (cut_off.id, "firing")}
+    for second in range(100):
+        if second % (lost_seconds + 10) < lost_seconds:
+            alerts = observe(second, lost, lost_since=at(second), session=None)
+        else:
+            alerts = observe(second, silent)
+        assert alerts == [(silent.id, True)] or second < 40
+    for second in range(100, 120):
+        alerts = observe(second, lost, state=NodeState.DOWN)
+    assert alerts == [(silent.id, False), (lost.id, True)]
 
 
 def test_alert_fires_after_its_delay_when_the_clock_was_set_back() -> None:
