@@ -180,11 +180,13 @@ def _freed_room(event: Event, view: View) -> Iterable[str]:
 
 
 def _frees_room(before: object, after: object) -> bool:
-    """Whether a task stops or goes, or is a new one whose old task is kept."""
+    """Whether a task stops, goes or is refused. The old task of a refused one may stop."""
     if not isinstance(before, Task):
-        return isinstance(after, Task) and parse_cause(after.reason).kind is Why.IMAGE_FIRST
+        return False
     if not isinstance(after, Task):
         return not before.ended
+    if after.status.err and not before.status.err:
+        return True
     return (before.wanted, before.ended) != (after.wanted, after.ended)
 
 

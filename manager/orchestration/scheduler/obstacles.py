@@ -83,13 +83,14 @@ def _counts(view: View, tasks: Sequence[Task]) -> Mapping[NodeID, int]:
 
 
 def _fitting_without_old_tasks(view: View, tasks: Sequence[Task]) -> list[Task]:
-    """Return the tasks that a node suits once the old tasks with pending successors stop.
+    """Return the tasks that a node suits once the old tasks with refused successors stop.
 
     Those of other services count too, because two services may swap their ports or nodes. But
     an old task stays if its successor would not fit, and that may keep further ones.
     """
     own = {task.id for task in tasks}
-    pairs = [(new, old) for new in view.pending_tasks() if (old := kept_predecessor(view, new))]
+    refused = (new for new in view.pending_tasks() if new.status.err)
+    pairs = [(new, old) for new in refused if (old := kept_predecessor(view, new))]
     while True:
         load = Load(view)
         with ExitStack() as stack:

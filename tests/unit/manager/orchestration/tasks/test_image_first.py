@@ -333,3 +333,16 @@ def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> 
     (new,) = cluster.running(api)
     assert new.id not in old
     assert cluster.running(cluster.tables.service_named("db").id)
+
+
+def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> None:
+    cluster = Cluster(nodes=1)
+    for node in tuple(cluster.tables.nodes()):
+        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster.deploy("api", volumes="", ports=(replace(HOST_PORT, published_port=82),))
+    api = cluster.tables.service_named("api").id
+    old = [task.id for task in cluster.running(api)]
+    for name, image in (("db", "app:1"), ("api", "app:1"), ("db", "app:2")):
+        cluster.deploy(name, volumes="", ports=(HOST_PORT,), image=image)
+    cluster.run(3600)
+    assert [task.id for task in cluster.running(api)] == old
