@@ -172,22 +172,23 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Task)
 def _freed_room(event: Event, view: View) -> Iterable[str]:
-    """Wake the services whose held tasks lack a node, when any task leaves or is to leave."""
+    """Wake the services whose tasks have found no node, when any task leaves or is to leave."""
     if not _frees_room(event.before, event.after):
         return ()
-    held = (task for task in view.pending_tasks() if task.desired_state is TaskState.READY)
-    return [task.service_id for task in held]
+    return [task.service_id for task in view.pending_tasks() if task.status.err]
 
 
 def _frees_room(before: object, after: object) -> bool:
-    """Whether a task stops, goes or is refused. The old task of a refused one may stop."""
+    """Whether a task on a node stops or goes, or one is refused whose old task may now stop."""
     if not isinstance(before, Task):
         return False
+    is_placed = before.status.state >= TaskState.ASSIGNED
     if not isinstance(after, Task):
-        return not before.ended
-    if after.status.err and not before.status.err:
-        return True
-    return (before.wanted, before.ended) != (after.wanted, after.ended)
+        return is_placed and not before.ended
+    if is_placed:
+        return (before.wanted, before.ended) != (after.wanted, after.ended)
+    is_refused = bool(after.status.err) and not before.status.err
+    return is_refused and parse_cause(after.reason).kind is Why.IMAGE_FIRST
 
 
 prepared_task = tasks_or_their_node | _prepared_first | _freed_room
@@ -216,7 +217,7 @@ def _refused_task(event: Event, view: View) -> Iterable[str]:
     return service_of(after) if is_pending and before.status.err != after.status.err else ()
 
 
-updated_service = tasks_or_any_node | _refused_task
+updated_service = tasks_or_any_node | _refused_task | _freed_room
 
 
 @on_change_of(Node)

@@ -346,3 +346,22 @@ def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> 
         cluster.deploy(name, volumes="", ports=(HOST_PORT,), image=image)
     cluster.run(3600)
     assert [task.id for task in cluster.running(api)] == old
+
+
+def test_update_ends_once_another_service_leaves_room_on_the_paused_node() -> None:
+    other_port = replace(HOST_PORT, published_port=82)
+    cluster = Cluster(nodes=2)
+    for node in tuple(cluster.tables.nodes()):
+        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    on_n1 = Placement(constraints=("node.labels.is==n1",))
+    cluster.deploy("api", volumes="", ports=(other_port,), placement=on_n1)
+    more = {"volumes": "", "replicas": 2, "update": UpdateConfig(parallelism=0)}
+    cluster.deploy("web", ports=(HOST_PORT,), **more)
+    paused = cluster.tables.node("n1")
+    cluster.put(replace(paused, spec=replace(paused.spec, availability="pause")))
+    cluster.deploy("web", ports=(other_port,), image="app:2", **more)
+    cluster.run(10)
+    assert cluster.tables.service_named("web").update is not None
+    cluster.remove("api")
+    cluster.run(10)
+    assert cluster.tables.service_named("web").update_status.state == "completed"
