@@ -34,17 +34,22 @@ def lan(images: None) -> Iterator[Lan]:
         cluster.sandbox("down")
 
 
+def elections(cluster: Cluster) -> int:
+    """The leader's name does not show one: a crashed manager restarts, and may win it."""
+    return sum(cluster.log(host).count('"event": "leading"') for host in MANAGERS)
+
+
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["crash", "hang"])
 def test_address_stays_while_the_leader_is_replaced(lan: Lan, fault: int) -> None:
     cluster = lan.cluster
     holder, claims, leader = lan.settled(), lan.claims(), cluster.leader("m1")
-    witness = next(manager for manager in MANAGERS if manager != leader)
+    earlier = elections(cluster)
     process = cluster.pids(leader)["manager"]
     with visiting(lan.address, DOMAIN, rate=4) as visitor:
         os.kill(process, fault)
         try:
             lan.keeps(holder, seconds=25)  # longer than the restart grace
-            eventually(lambda: cluster.leader(witness), lambda now: now != leader)
+            eventually(lambda: elections(cluster), lambda now: now > earlier)
         finally:
             if fault == signal.SIGSTOP:
                 os.kill(process, signal.SIGCONT)
