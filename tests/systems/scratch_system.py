@@ -13,11 +13,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+import pytest
 from typing_extensions import override
 
 from shoal.cli.sandbox import cgroups
 from shoal.common.linux.netns import in_namespace
 from tests.polling import eventually
+from tests.tools import UNSUPPORTED
 
 _NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--cgroup")
 _ENVIRONMENT = {
@@ -48,6 +50,10 @@ mount -t devpts -o newinstance none dev/pts; ln -s pts/ptmx dev/ptmx
 mkdir .old; pivot_root . .old; cd /; umount -l .old; rmdir .old
 echo "$2" >/etc/hostname; hostname "$2"
 rm -f /usr/bin/crun  # unlike runc it needs CAP_SYS_RESOURCE, which some machines lack
+"""
+# A cgroup with processes cannot delegate controllers.
+_LEAVE_CGROUP = """
+mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs
 """
 _WITHOUT_INIT = "echo up; read line"
 _WITHOUT_SERVICES = """
@@ -142,13 +148,15 @@ def scratch_system(
     One that `has_disk` keeps its files in `place`, and boots from them at its next start.
     """
     assert not (systemd and is_online)
+    # Otherwise, the system would get the root of this machine's v2 hierarchy.
+    has_v2 = (cgroups.hierarchies()[0] / "cgroup.controllers").exists()
+    if systemd and not has_v2:
+        pytest.skip(f"{UNSUPPORTED}: systemd needs a mount of cgroups v2")
     is_new = not place.exists()
     place.mkdir(exist_ok=has_disk)
     name = f"scratch-{os.getpid()}-{place.name}"
     group = cgroups.hierarchies()[0] / name
-    # A cgroup with processes cannot delegate controllers.
-    leave = "mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs\n"
-    script = ("" if has_disk else _IN_MEMORY) + _SET_UP + leave
+    script = ("" if has_disk else _IN_MEMORY) + _SET_UP + (_LEAVE_CGROUP if has_v2 else "")
     script += _WITHOUT_SERVICES if systemd and is_new else ""
     script += _WITH_SYSTEMD if systemd else _WITHOUT_INIT
     unshare = ("unshare", *([] if is_online else ["--net"]), *_NAMESPACES, "--kill-child")
