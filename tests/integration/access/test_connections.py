@@ -14,6 +14,7 @@ async def test_failed_handshake_closes_older_connections_once_they_are_idle(port
 
         async def connect(request, tls):
             reader, writer = await asyncio.open_connection("127.0.0.1", port.number, ssl=tls)
+            stack.callback(writer.close)
             stack.callback(writer.transport.abort)
             writer.write(request)
             return reader, writer
