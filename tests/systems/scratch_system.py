@@ -19,7 +19,6 @@ from typing_extensions import override
 from shoal.cli.sandbox import cgroups
 from shoal.common.linux.netns import in_namespace
 from tests.polling import eventually
-from tests.tools import UNSUPPORTED
 
 _NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--cgroup")
 _ENVIRONMENT = {
@@ -41,7 +40,6 @@ mount --rbind lib root/var/lib; cd root
 mount -t proc none proc; mount --bind proc/sys/net proc/sys/net
 mount --rbind proc/sys proc/sys; mount -o remount,bind,ro proc/sys
 mount -t sysfs none sys; mount -o remount,bind,ro sys
-mount -t cgroup2 none sys/fs/cgroup
 for each in dev run; do mount -t tmpfs -o mode=755 none $each; done
 mount -t tmpfs none tmp
 cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /dev/std* dev
@@ -52,7 +50,8 @@ echo "$2" >/etc/hostname; hostname "$2"
 rm -f /usr/bin/crun  # unlike runc it needs CAP_SYS_RESOURCE, which some machines lack
 """
 # A cgroup with processes cannot delegate controllers.
-_LEAVE_CGROUP = """
+_WITH_CGROUPS = """
+mount -t cgroup2 none /sys/fs/cgroup
 mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs
 """
 _WITHOUT_INIT = "echo up; read line"
@@ -148,15 +147,15 @@ def scratch_system(
     One that `has_disk` keeps its files in `place`, and boots from them at its next start.
     """
     assert not (systemd and is_online)
-    # Otherwise, the system would get the root of this machine's v2 hierarchy.
+    # Without v2 here, it gets no cgroups: its own mount would show this machine's root group.
     has_v2 = (cgroups.hierarchies()[0] / "cgroup.controllers").exists()
     if systemd and not has_v2:
-        pytest.skip(f"{UNSUPPORTED}: systemd needs a mount of cgroups v2")
+        pytest.skip("systemd needs a mount of cgroups v2")
     is_new = not place.exists()
     place.mkdir(exist_ok=has_disk)
     name = f"scratch-{os.getpid()}-{place.name}"
     group = cgroups.hierarchies()[0] / name
-    script = ("" if has_disk else _IN_MEMORY) + _SET_UP + (_LEAVE_CGROUP if has_v2 else "")
+    script = ("" if has_disk else _IN_MEMORY) + _SET_UP + (_WITH_CGROUPS if has_v2 else "")
     script += _WITHOUT_SERVICES if systemd and is_new else ""
     script += _WITH_SYSTEMD if systemd else _WITHOUT_INIT
     unshare = ("unshare", *([] if is_online else ["--net"]), *_NAMESPACES, "--kill-child")
