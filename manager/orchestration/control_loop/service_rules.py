@@ -175,7 +175,7 @@ def _freed_room(event: Event, view: View) -> Iterable[str]:
     """Wake the services whose tasks have found no node, when any task leaves or is to leave."""
     if not _frees_room(event.before, event.after):
         return ()
-    return [task.service_id for task in view.pending_tasks() if task.status.err]
+    return dict.fromkeys(task.service_id for task in view.pending_tasks() if task.status.err)
 
 
 def _frees_room(before: object, after: object) -> bool:
