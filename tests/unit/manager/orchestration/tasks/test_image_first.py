@@ -270,10 +270,15 @@ def test_old_task_on_a_paused_node_is_not_stopped_for_the_port_of_another_servic
     assert world.running("s1") == update.old
 
 
-def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
-    cluster = Cluster(nodes=2)
+def capable_cluster(nodes: int) -> Cluster:
+    cluster = Cluster(nodes=nodes)
     for node in tuple(cluster.tables.nodes()):
         cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    return cluster
+
+
+def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
+    cluster = capable_cluster(nodes=2)
     cluster.deploy()
     other = cluster.record().secondary
     cluster.deploy(placement=Placement(constraints=(f"node.labels.is=={other}",)))
@@ -291,9 +296,7 @@ def test_old_task_on_a_paused_node_stops_once_another_service_has_left_its_port(
         spec = replace(with_image(service.spec, "app:2"), endpoint_spec=endpoint)
         cluster.put(replace(service, spec=spec, spec_version=service.spec_version + 1))
 
-    cluster = Cluster(nodes=2)
-    for node in tuple(cluster.tables.nodes()):
-        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster = capable_cluster(nodes=2)
     cluster.deploy(ports=(HOST_PORT,))
     other = Placement(constraints=(f"node.labels.is=={cluster.record().secondary}",))
     for name, number in (("web", 80), ("api", 81)):
@@ -315,9 +318,7 @@ def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> 
         port = replace(HOST_PORT, published_port=number)
         cluster.deploy(name, volumes="", ports=(port,), **more)
 
-    cluster = Cluster(nodes=1)
-    for node in tuple(cluster.tables.nodes()):
-        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster = capable_cluster(nodes=1)
     deploy("api", 82)
     deploy("db", 80)
     api = cluster.tables.service_named("api").id
@@ -336,9 +337,7 @@ def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> 
 
 
 def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> None:
-    cluster = Cluster(nodes=1)
-    for node in tuple(cluster.tables.nodes()):
-        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster = capable_cluster(nodes=1)
     cluster.deploy("api", volumes="", ports=(replace(HOST_PORT, published_port=82),))
     api = cluster.tables.service_named("api").id
     old = [task.id for task in cluster.running(api)]
@@ -350,9 +349,7 @@ def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> 
 
 def test_update_ends_once_another_service_leaves_room_on_the_paused_node() -> None:
     other_port = replace(HOST_PORT, published_port=82)
-    cluster = Cluster(nodes=2)
-    for node in tuple(cluster.tables.nodes()):
-        cluster.put(with_plugins(node, OWN_CAPABILITIES))
+    cluster = capable_cluster(nodes=2)
     on_n1 = Placement(constraints=("node.labels.is==n1",))
     cluster.deploy("api", volumes="", ports=(other_port,), placement=on_n1)
     more = {"volumes": "", "replicas": 2, "update": UpdateConfig(parallelism=0)}
