@@ -177,6 +177,7 @@ def _add_service_benchmarks(
 ) -> None:
     remove.add_argument("--replicas", type=int, default=50)
     update.add_argument("--replicas", type=int, default=20)
+    update.add_argument("--parallelism", type=partial(_number_in, range(1, 101)), default=1)
     update.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
     update.add_argument("--runtimes", nargs="+", choices=RUNTIMES, default=RUNTIMES)
     update.add_argument("--orders", nargs="+", choices=services.ORDERS, default=services.ORDERS)
@@ -377,6 +378,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "remove": lambda arguments: services.remove(arguments.replicas),
     "update": lambda arguments: services.update(
         arguments.replicas,
+        arguments.parallelism,
         arguments.rounds,
         arguments.runtimes,
         arguments.orders,

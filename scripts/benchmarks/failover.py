@@ -2,7 +2,8 @@
 
 Hosts fail by a power cut, which may still close their connections, or by an unplugged cable,
 which does not. Each case is repeated on one cluster of three managers and two workers, and the
-host is brought back before the next. `--commit` then does the same with an earlier Shoal.
+host is brought back before the next. A host whose tasks are timed runs all 20 of them.
+`--commit` then does the same with an earlier Shoal.
 `packet_loss` counts what a lossy network disturbs.
 """
 
@@ -16,6 +17,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from scripts.benchmarks.services import SETTLE_SECONDS
 from scripts.benchmarks.tools.host import Host, sandbox, wait_until
 from tests.upgrade.versions import earlier
 
@@ -121,9 +123,8 @@ class _Cluster:
     def _time_loss_of(
         self, at: Host, victim: str, fail: Sequence[str], restore: Sequence[str]
     ) -> float:
-        at.create("many", REPLICAS, "demo/sleep:1")
-        wait_until(lambda: at.running("many") == REPLICAS, "all run")
         lost = _node(at, victim)
+        _start_all_on(at, lost)
         began = time.monotonic()
         self._sandbox(victim, *fail)
         wait_until(lambda: _elsewhere(at, "many", lost) == REPLICAS, "all run elsewhere")
@@ -157,6 +158,25 @@ class _Cluster:
     def _sandbox(self, host: str, verb: str, *words: str) -> None:
         command = [self._python, "-m", "shoal.cli", "sandbox", verb, host, *words]
         subprocess.run([*command, "--name", self._name], check=True, cwd="/")
+
+
+def _start_all_on(at: Host, node: str) -> None:
+    """Start the service `many` on one node. The others are paused meanwhile."""
+    others = [other["ID"] for other in _nodes(at) if other["ID"] != node]
+    _set_availability(at, others, "pause")
+    at.create("many", REPLICAS, "demo/sleep:1")
+    wait_until(lambda: at.running("many") == REPLICAS, "all run")
+    _set_availability(at, others, "active")
+    time.sleep(SETTLE_SECONDS)
+    if moved := _elsewhere(at, "many", node):
+        raise SystemExit(f"{moved} of {REPLICAS} tasks run on other nodes before the failure")
+
+
+def _set_availability(at: Host, nodes: Sequence[str], availability: str) -> None:
+    for identity in nodes:
+        node = at.ask("GET", f"/nodes/{identity}")
+        spec = node["Spec"] | {"Availability": availability}
+        at.ask("POST", f"/nodes/{identity}/update?version={node['Version']['Index']}", spec)
 
 
 def _nodes(at: Host) -> list[dict[str, Any]]:

@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -71,23 +71,27 @@ def remove(replicas: int) -> dict[str, Any]:
 
 
 def update(
-    replicas: int, rounds: int, runtimes: Sequence[str], orders: Sequence[str], others: Others
+    replicas: int,
+    parallelism: int,
+    rounds: int,
+    runtimes: Sequence[str],
+    orders: Sequence[str],
+    others: Others,
 ) -> dict[str, Any]:
-    """Measure rolling updates, two tasks at a time, until all run the new image."""
-    found: dict[str, Any] = {"replicas": replicas, "parallelism": 2, **others.versions()}
+    """Measure rolling updates until they are complete, with the default monitor period."""
+    found = {"replicas": replicas, "parallelism": parallelism, **others.versions()}
     with compared_hosts(others, runtimes) as hosts:
         for order in orders:
-            results = by_runtime(hosts, runtimes, rounds, partial(_update, replicas, order))
+            config = {"Parallelism": parallelism, "Order": order}
+            results = by_runtime(hosts, runtimes, rounds, partial(_update, replicas, config))
             found[order] = {
                 runtime: summary(results[runtime], "seconds") for runtime in results
             }
     return found
 
 
-def _update(replicas: int, order: str, host: Host, runtime: str) -> Figures:
+def _update(replicas: int, config: Mapping[str, object], host: Host, runtime: str) -> Figures:
     """Return the update's duration, and the processor time of the daemons and the machine."""
-    # A monitor period of 1 ms: by default, Swarm would wait 5 s after the last task.
-    config = {"Parallelism": 2, "Order": order, "Monitor": 1_000_000}
     labels = runtime_label(runtime)
     host.create("bench", replicas, "demo/web:1", UpdateConfig=config, Labels=labels)
     wait_until(lambda: host.running("bench") == replicas, "all running")
