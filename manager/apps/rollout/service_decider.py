@@ -1,4 +1,4 @@
-"""One service's part of a step: waits for its dependencies, writes it, and monitors it. Pure.
+"""One service's part of a step: waits for its dependencies, and writes it. Pure.
 
 waiting -> watching -> succeeded
  |  |  ^      |------> failed
@@ -16,57 +16,35 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
-from manager.apps.rollout.canary.standing import canary_of, message_of, standing_of
-from manager.apps.rollout.reporting.overlap_hint import (
-    failed_beside_old_task,
-    with_overlap_hint,
-    with_port_hint,
-)
-from manager.apps.rollout.reporting.update_notices import update_notices
-from manager.apps.rollout.reporting.wording import failure_of, state_word, task_detail
+from manager.apps.rollout.canary.standing import canary_of, standing_of
+from manager.apps.rollout.reporting.failures import failed_state
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
-from manager.apps.services.service_watch import Look, cause_of, look_at, new_watch, node_faults
-from manager.orchestration.services import one_shots
-from manager.orchestration.tasks.readiness import (
-    Readiness,
-    finished_run,
-    update_state,
-    waiting_of,
-)
+from manager.apps.services.service_watch import new_watch
+from manager.orchestration.tasks.readiness import Readiness, finished_run, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unreachable
-from manager.orchestration.tasks.unrestored import lacks_restored_data
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
-from manager.orchestration.updates.app_rollbacks import is_restoring
 from manager.orchestration.updates.journal_entries import entries_of
-from manager.orchestration.updates.rollback_target import (
-    earlier_working_spec,
-    fallback_spec,
-    has_working_spec,
-    has_working_tasks,
-)
+from manager.orchestration.updates.rollback_target import has_working_spec
 from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.replicas import is_asleep
-from manager.state.serving import count_tasks, gets_requests
+from manager.state.serving import gets_requests
 from manager.state.sidecars import is_healthy
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
 from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
-from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS, is_job, update_rule
+from shoal.model.defaults import WAKE_SECONDS
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
-from shoal.model.objects import Service
-from shoal.model.rollouts import UNWRITTEN, Phase, StepState, StepTimers, Trouble
+from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import FailureAction, UpdateOrder, UpdateState
-from shoal.model.stored_causes import NO_ROOM, Why, parse_cause
+from shoal.model.stored_causes import Why
 from shoal.model.validate.spec_errors import plain_sentence
 
 _AWAITED = {
@@ -99,7 +77,7 @@ class ServiceDecider:
     """Works out one service's next `state` and `timers`. It lasts for one step.
 
     Attributes:
-        tasks: set by `check`, if the service has the spec that was written.
+        tasks: set by the `ServiceJudge`, if the service has the spec that was written.
         refusal: why its write was rejected; the write is retried while other services progress.
         holds: its canary waits for `shoal promote`.
         precedes_promotion: it is held, or a held service depends on it.
@@ -358,101 +336,7 @@ class ServiceDecider:
             self.timers = replace(self.timers, watch=watch)
         self._is_writing = not self.write(Effect.APPLY)
 
-    def check(self, others: Peers, *, room_is_coming: bool) -> None:
-        """Judge a written service by its tasks."""
-        view, service, alarm = self._view, self.service, self._at.alarm
-        if service is None:
-            self.fail(Trouble("it was removed during the deploy"))
-            return
-        if one_shots.conversion(view, service, alarm.now) is not None:
-            return  # it is about to become a job, so its exit is not a crash
-        watch, harm = self.timers.watch or new_watch(view, service, alarm.now), self._harm()
-        planned = with_scale_of(self.step.spec, service.spec)
-        if self.timers.rolls_back_for is None and service.spec != planned:
-            if update_state(service) in ROLLBACK_STATES:
-                if not self.write(Effect.RESTORE_CREDENTIALS):
-                    return
-                cause = (
-                    Trouble(harm) if harm else watch.trouble or cause_of(view, service, watch)
-                )
-                self.timers = replace(self.timers, rolls_back_for=cause)
-                watch = new_watch(view, service, alarm.now)
-            elif not has_same_tasks(service.spec, self.step.spec):
-                self.fail(Trouble("it was changed during the deploy"))
-                return
-        owners = filter(None, map(others.get, owner_names(self.step.spec)))
-        look = look_at(
-            view,
-            service,
-            watch,
-            alarm,
-            self._at.rollout.timeout,
-            awaits_owner=any(
-                o.phase is Phase.WATCHING and not o.meets(Condition.HEALTHY) for o in owners
-            ),
-            room_is_coming=room_is_coming,
-            waiting=waiting_of(view, service, lambda: self._may_wait_entirely(service, others)),
-        )
-        self.timers = replace(self.timers, watch=look.watch)
-        self._at.notices.extend(update_notices(view, service, look))
-        self._conclude(service, look, harm)
-
-    def _may_wait_entirely(self, service: Service, others: Peers) -> bool:
-        """Whether the rollout can succeed although no task of this service has a node.
-
-        Its tasks must have worked, and the rollout must change others that do not need it.
-        """
-        name = service.spec.name
-        changed = [o for o in others.values() if o.step.action is not Action.KEEP]
-        needed = {d.service for o in changed for d in o.step.depends_on if d.required}
-        return (
-            name not in (*needed, *(self._stored.stopped if self._stored else ()))
-            and has_working_tasks(self._view, service)
-            and any(
-                not o.service
-                or is_job(o.service.spec)
-                or has_present_task(self._view, o.service)
-                for o in changed
-            )
-        )
-
-    def _conclude(self, service: Service, look: Look, harm: str) -> None:
-        if (cause := self.timers.rolls_back_for) is not None:
-            self.show("Rolling back", cause.message)
-            if look.is_settled and cause.message == self.timers.undone_for:
-                self.skip(cause.message, "Rolled back")
-            elif look.is_settled or look.watch.trouble is not None:
-                self.fail(cause)
-        elif harm and fallback_spec(self._view, service) is not None:
-            self.write(Effect.ROLL_BACK)
-        elif harm and service.previous_spec is not None:
-            self.fail(Trouble(harm))
-        elif look.watch.trouble is None:
-            self.tasks = look.tasks
-            is_marked = update_state(service) is UpdateState.ROLLBACK_COMPLETED
-            if look.is_settled and is_marked and not self.write(Effect.CLEAR_ROLLBACK):
-                return
-            word = state_word(self._view, self.step, service, look)
-            self.show(word, task_detail(look.tasks, service))
-            if look.is_settled:
-                self.state = replace(self.state, phase=Phase.SUCCEEDED)
-                self._at.notices.extend(
-                    f"node {node} could not start a task of {self.name}, so the task was"
-                    f" replaced: {error}"
-                    for node, error in node_faults(self._view, look).items()
-                )
-        elif _may_roll_back(self._view, service):
-            self.write(Effect.ROLL_BACK)
-        else:
-            self.fail(look.watch.trouble)
-
-    def _harm(self) -> str:
-        """Return why the update must be rolled back, whatever its tasks show, or ""."""
-        canary = self._canary()
-        failure = message_of(canary) if canary and canary.has_failed else ""
-        return self.timers.undone_for or failure
-
-    def _canary(self) -> Canary | None:
+    def canary(self) -> Canary | None:
         return canary_of(self._view, self._stored.uid, self._planned) if self._stored else None
 
     def finish(self) -> None:
@@ -464,7 +348,7 @@ class ServiceDecider:
         )
         if self.phase is Phase.SUCCEEDED or self.failure:
             self.timers = replace(self.timers, watch=None)
-            if (canary := self._canary()) is not None and not canary.has_ended:
+            if (canary := self.canary()) is not None and not canary.has_ended:
                 self.write(Effect.END_CANARY)
 
     def skip(self, reason: str, word: str = "Skipped") -> None:
@@ -488,62 +372,7 @@ class ServiceDecider:
 
     def fail(self, trouble: Trouble) -> None:
         """Mark the service as failed, and record the reason and its current state."""
-        message, is_back = trouble.message, self.timers.rolls_back_for is not None
-        starts_first = update_rule(self.step.spec).order is UpdateOrder.START_FIRST
-        if (
-            starts_first
-            and self.step.replaces_tasks
-            and not trouble.node
-            and parse_cause(message).find(*NO_ROOM)
-        ):
-            message += (
-                "; a new task needs room beside the old one, unless deploy.update_config.order"
-                " is stop-first"
-            )
-        outcome = with_port_hint(self._view, self._outcome(), trouble)
-        if failed_beside_old_task(self._view, trouble):
-            outcome = with_overlap_hint(outcome, self.step.spec)
-        failure = failure_of(self.name, replace(trouble, message=message), outcome)
-        self.state = StepState(
-            phase=Phase.FAILED,
-            state="Rolled back" if is_back else "Error",
-            detail=trouble.message,
-            failure=replace(failure, rolled_back=is_back),
+        is_written = not (self.phase is Phase.WAITING or self.awaits_canary)
+        self.state = failed_state(
+            self._view, self.step, self.timers, trouble, is_written=is_written
         )
-
-    def _outcome(self) -> str:
-        if (service := self.service) is None:
-            return f"{self.name} does not exist now"
-        counts = count_tasks(self._view, service)
-        stands = f"{counts.running} of {counts.desired} tasks running"
-        if is_job(service.spec):
-            stands = "the job has not completed"
-        if self.timers.rolls_back_for is not None:
-            again = self.timers.watch.trouble if self.timers.watch else None
-            but = f", but the previous version fails too ({again.message})" if again else ""
-            if again is not None and is_restoring(self._view, service):
-                stands += "; the rollback continues as soon as that version starts"
-            return f"{self.name} was rolled back{but}: {stands}"
-        if self.phase is Phase.WAITING or self.awaits_canary or self.step.action is Action.KEEP:
-            return f"{self.name} was not changed: {stands}"
-        if self.step.before is None:
-            return f"{self.name} is new, so there is nothing to roll back to: {stands}"
-        if is_restoring(self._view, service):
-            return f"{self.name} continues its update as soon as this version starts: {stands}"
-        paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
-        return f"{self.name} was not rolled back{paused}: {stands}"
-
-
-def _may_roll_back(view: View, service: Service) -> bool:
-    """Whether to roll back now. A service that had no tasks has no update that would do it."""
-    if (
-        is_job(service.spec)
-        or is_restoring(view, service)
-        or lacks_restored_data(view, service)
-        or update_rule(service.spec).failure_action is not FailureAction.ROLLBACK
-    ):
-        return False
-    if update_state(service) is UpdateState.UPDATING:
-        return fallback_spec(view, service) is not None
-    working = earlier_working_spec(view, service) if update_state(service) is None else None
-    return working is not None and not has_same_tasks(working, service.spec)

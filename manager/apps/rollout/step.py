@@ -15,6 +15,7 @@ from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.member_turns import MemberTurns
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
+from manager.apps.rollout.service_judge import ServiceJudge
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
@@ -80,7 +81,7 @@ class _Pass:
         watched = [service for service in services if service.phase is Phase.WATCHING]
         budget = AddressBudget(self._view, (service.step for service in watched))
         for service in watched:
-            service.check(self.services, room_is_coming=budget.frees_room)
+            ServiceJudge(at, service, self.services).check(room_is_coming=budget.frees_room)
         down = {name: turns.running for turns in self._turns.values() for name in turns.down}
         for name, service in sorted(self.services.items(), key=lambda s: s[0] not in down):
             if service.phase is Phase.REMOVING:
