@@ -69,6 +69,7 @@ from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs, GitSource
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.nodes.leader_losses import LeaderLosses
 from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
@@ -126,7 +127,7 @@ _NOT_LOGGED = (
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
     *(GitBranch, GitLog, GitRiskIDs),
-    *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts),
+    *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, AppRoutes),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 import msgspec
 from msgspec import field
 
+from manager.ingress.handover import possible_specs, takes_route
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.tasks.slots import comparable_template
 from manager.orchestration.tasks.update_rules import rolls_back
@@ -133,7 +134,8 @@ def is_routed(view: View, task: Task) -> bool:
     if is_candidate(task.service_spec.labels):
         return True
     service = view.service(task.service_id)
-    specs = (task.service_spec, *((service.spec, service.previous_spec) if service else ()))
+    present = (*possible_specs(view, service), service.previous_spec) if service else ()
+    specs = (task.service_spec, *present)
     return any(spec is not None and routes_of(spec).backends for spec in specs)
 
 
@@ -164,7 +166,8 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         ports=tuple(sorted(ports)),
         host_address=task_address(view, task).strip("[]") if uses_host_network else "",
         in_update=task.service_id != service.id
-        or (service.update is not None and not rolls_back(service)),
+        or (service.update is not None and not rolls_back(service))
+        or takes_route(view, service),
     )
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.dashboard_route import with_dashboard
 from manager.ingress.domain_ownership import names_for_certificates
+from manager.ingress.handover import awaits_promotion
 from manager.ingress.proxied_routes import with_proxied_routes
 from manager.ingress.routing_table import RoutingTable, routing_table
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
@@ -19,6 +20,7 @@ from manager.state.view import View, is_shutting_down
 from manager.store.encryption import Sealer
 from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.canary.records import Canary
@@ -27,6 +29,7 @@ from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyPair
 from shoal.model.ingress.delivery import LEAVING_ID, ROUTING_ID, Routing
 from shoal.model.ingress.front_proxies import FrontProxies
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
 from shoal.model.rollouts import AppRollout
@@ -82,7 +85,11 @@ class IngressDelivery:
             case ServiceScale() if obj.is_closed or not obj.replicas:
                 return obj.spec_version
             case AppRollout() if obj.is_running:
-                return obj.uid
+                return obj.uid, awaits_promotion(obj)
+            case SpecJournal() if self._view.keyed(AppRoutes, obj.id.split("/")[1]):
+                return obj.entries[-1].outcome
+            case AppRoutes():
+                return obj
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
             case (

@@ -6,12 +6,20 @@ redirected domain is never shared, and no service may use the dashboard's domain
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from manager.ingress.handover import (
+    app_name,
+    app_routes,
+    orphans_of,
+    possible_specs,
+    routes_in_effect,
+)
 from manager.ingress.traefik_service import proxy_service
 from manager.state.view import View
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate
 from shoal.model.ingress.domain_label import DOMAIN_LABEL, REDIRECT_LABEL
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.routes import NO_ROUTES, Routes, certificate_names, routes_of
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -21,12 +29,25 @@ Routed = tuple[Service, Routes]
 
 
 def routed_services(view: View) -> list[Routed]:
-    """Return the services with labels for the ingress, the oldest first.
+    """Return the services with labels for the ingress, the oldest first."""
+    return _oldest_first((s, routes_of(s.spec)) for s in _without_candidates(view.services()))
 
-    A canary's candidate has no routes of its own, whatever the labels of its containers say.
-    """
-    services = (service for service in view.services() if not is_candidate(service.spec.labels))
-    found = ((service, routes_of(service.spec)) for service in services)
+
+def served_services(view: View) -> list[Routed]:
+    """Return the routes that the ingress serves: those of the labels, after handovers."""
+    moved: dict[str, Routes] = {}
+    for app in map(app_name, view.all_keyed(AppRoutes)):
+        moved |= routes_in_effect(view, _without_candidates(view.services_of_app(app)), app)
+    services = _without_candidates(view.services())
+    return _oldest_first((s, moved.get(s.spec.name) or routes_of(s.spec)) for s in services)
+
+
+def _without_candidates(services: Iterable[Service]) -> Iterator[Service]:
+    """A canary's candidate has no routes of its own, whatever its containers' labels say."""
+    return (service for service in services if not is_candidate(service.spec.labels))
+
+
+def _oldest_first(found: Iterable[Routed]) -> list[Routed]:
     return sorted(
         (entry for entry in found if entry[1] != NO_ROUTES), key=lambda each: each[0].created_at
     )
@@ -71,7 +92,8 @@ def names_for_certificates(view: View) -> list[str]:
     """Return the domains that need certificates; none while the ingress is off."""
     if proxy_service(view) is None:
         return []
-    names = {name for service in view.services() for name in certificate_names(service.spec)}
+    specs = (spec for service in view.services() for spec in possible_specs(view, service))
+    names = {name for spec in specs for name in certificate_names(spec)}
     return sorted(filter(None, {*names, dashboard_domain(view)}))
 
 
@@ -89,6 +111,8 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     before = read(present.spec) if present is not None else NO_ROUTES
     others = [(other, read(other.spec)) for other in view.services() if other is not present]
     owners = host_owners(others)
+    orphans = orphans_of(app_routes(view, app_of(spec.labels)))
+    others = [entry for entry in others if entry[0].spec.name not in orphans]
     refusals = [
         *(problem for problem in routes.problems if problem not in before.problems),
         *taken_hosts(owners, spec, sorted({*routes.hosts} - {*before.hosts})),

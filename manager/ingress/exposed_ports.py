@@ -14,6 +14,7 @@ import structlog
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.ingress.backends import needs_exposed_ports, route_owner
+from manager.ingress.handover import possible_specs
 from manager.ingress.traefik_service import proxy_service
 from manager.state.keyed_changes import edit
 from manager.state.view import View
@@ -58,7 +59,8 @@ class ExposedPortsFinder:
         changes: list[Change] = []
         for service in services:
             known = stored.pop(ExposedPorts.id_for(service.id), None)
-            if not needs_exposed_ports(route_owner(self._memory, service).spec):
+            specs = possible_specs(self._memory, route_owner(self._memory, service))
+            if not any(map(needs_exposed_ports, specs)):
                 continue
             by_image = await self._with_new_images(service, known.by_image if known else {})
             if by_image:

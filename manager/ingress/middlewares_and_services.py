@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
+from manager.ingress.handover import kept_labels
 from manager.state.replicas import is_closed, may_sleep
 from manager.state.serving import holds_routed_requests
 from manager.state.view import View
@@ -99,6 +100,8 @@ class Definitions:
 
     def _is_shared(self, name: str, service: Service) -> bool:
         """Whether a name in a service's labels may link it to another app."""
+        if any(name in kept.private_names for kept in kept_labels(self._view, service)):
+            return False
         private = self._view.keyed(PrivateRouteNames, service.id)
         return private is None or name not in private.names
 

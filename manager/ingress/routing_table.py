@@ -13,9 +13,10 @@ from manager.ingress.domain_ownership import (
     dashboard_domain,
     host_owners,
     reserved_hosts,
-    routed_services,
+    served_services,
     taken_hosts,
 )
+from manager.ingress.handover import app_name, app_routes, unready_takers, waiting_handovers
 from manager.ingress.middlewares_and_services import (
     CLOSED,
     RETRY,
@@ -30,10 +31,12 @@ from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem, RouteStatus
 from shoal.model.ingress.delivery import Routing
 from shoal.model.ingress.domain_label import wildcard_of
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, Router
 from shoal.model.ingress.rules import host_rule
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 
 _BELOW_ALL_LABELS = -(10**15)
 
@@ -48,8 +51,7 @@ class RoutingTable(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def routing_table(view: View) -> RoutingTable:
-    routed = routed_services(view)
-    return _TableWriter(view, routed).table()
+    return _TableWriter(view, served_services(view)).table()
 
 
 class _TableWriter:
@@ -70,6 +72,8 @@ class _TableWriter:
             for router in routes.routers:
                 self._add(service, router)
         self._versions.write()
+        for app in map(app_name, self._view.all_keyed(AppRoutes)):
+            self._note_handovers(app)
         sections = {
             "routers": http.routers,
             "services": http.services,
@@ -89,6 +93,26 @@ class _TableWriter:
             problems=tuple(dict.fromkeys(http.problems)),
             used=frozenset(http.used),
         )
+
+    def _note_handovers(self, app: str) -> None:
+        """Follow the takers' tasks, and report the handovers that a failed rollout has left."""
+        view = self._view
+        if (record := app_routes(view, app)) is None:
+            return
+        takers = (taker.service for one in record.handovers for taker in one.takers)
+        self._http.used.update(s.id for s in filter(None, map(view.service_named, takers)))
+        rollout = view.keyed(AppRollout, app)
+        has_failed = rollout and rollout.result and not rollout.result.succeeded
+        for handover in waiting_handovers(view, record) if has_failed else ():
+            unready = ", ".join(unready_takers(view, handover))
+            cause = f"{unready} is not ready" if unready else "the deploy has failed"
+            names = dict.fromkeys(h.service for h in handover.holders if h.gives_up)
+            for service in filter(None, map(view.service_named, names)):
+                self._http.report(
+                    service,
+                    f"it keeps {handover.domain or 'its route'}, because {cause}: deploy a"
+                    f" correction, or run `shoal rollback {app}`",
+                )
 
     def _add(self, service: Service, router: Router) -> None:
         hosts = router.rule.hosts

@@ -83,6 +83,7 @@ from shoal.model.ingress.certificates import (
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
@@ -182,6 +183,7 @@ KINDS = (
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(FirstStarts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppRoutes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(VersionBackups, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),

@@ -13,9 +13,12 @@ from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import is_exited_server
 from manager.apps.services.service_specs import has_open_replicas
+from manager.ingress.handover import app_routes, orphans_of
+from manager.ingress.handover_records import handing_over
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.credentials import registry_auth_of
 from manager.operations.operations import Operations
+from manager.operations.store_writer import needs_admin
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped
@@ -23,6 +26,7 @@ from shoal.model.access.audit import Caller
 from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 
@@ -108,6 +112,30 @@ def recording(
         email = wanted.ingress_email
     joined = replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
     return (Update(joined),)
+
+
+def moving_routes(
+    operations: Operations, target: Target, plan: DeployPlan
+) -> tuple[Change, ...]:
+    """Return the change that records which routes a plan moves between the app's services."""
+    view, app = operations.memory, plan.version.app
+    orphans = orphans_of(app_routes(view, app))
+    if target.deploy:
+        # Leaving a privileged service out of the project must not give a deployer its routes.
+        orphans = tuple(
+            service.spec.name
+            for service in filter(None, map(view.service_named, target.deploy.orphans))
+            if service.spec.name in orphans
+            or not needs_admin(operations.checks, view, service.spec)
+        )
+    elif target.restores:
+        record = view.keyed(AppRoutes, app)
+        orphans = record.orphans.get(target.restores, ()) if record else ()
+    written = {
+        s.spec.name: None if s.action is Action.REMOVE else s.spec for s in plan.services
+    }
+    is_whole = not (target.amends or (target.deploy and target.deploy.unchosen))
+    return handing_over(view, plan.version, written, orphans, is_whole=is_whole)
 
 
 def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[Change, ...]:

@@ -100,15 +100,20 @@ def is_route_label(name: str) -> bool:
     return name in _OWN_LABELS or name[:8].lower() == "traefik."
 
 
-def routes_of(spec: ServiceSpec) -> Routes:
-    """Return a service's routes. Labels of its containers count too, as under Compose."""
+def route_labels(spec: ServiceSpec) -> dict[str, str]:
+    """Return a service's routing labels. Those of its containers count, as under Compose."""
     container = spec.task_template.container_spec
-    labels = {
+    return {
         name.lower(): value
         for source in (container.labels if container is not None else {}, spec.labels)
         for name, value in source.items()
         if is_route_label(name)
     }
+
+
+def routes_of(spec: ServiceSpec) -> Routes:
+    """Return the routes that a service's labels define."""
+    labels = route_labels(spec)
     return _parse(spec.name.lower(), tuple(sorted(labels.items()))) if labels else NO_ROUTES
 
 

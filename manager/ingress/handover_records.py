@@ -1,0 +1,212 @@
+"""Writes `AppRoutes`: with each rollout, and on the leader when a handover is over."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.ingress.handover import (
+    Claim,
+    app_name,
+    app_routes,
+    best_claims,
+    covers,
+    is_over,
+    outranked,
+    routes_in_effect,
+    targets_of,
+)
+from manager.state.keyed_changes import delete, put
+from manager.state.view import View
+from manager.store.commit import Commit
+from shoal.model.access.records import PrivateRouteNames
+from shoal.model.apps.scale import is_same_spec, spec_digest
+from shoal.model.apps.versions import AppVersion
+from shoal.model.canary.records import is_candidate
+from shoal.model.changes import Change
+from shoal.model.ingress.handovers import (
+    AppRoutes,
+    Handover,
+    KeptLabels,
+    RouteHolder,
+    RouteTaker,
+    RouteTarget,
+)
+from shoal.model.ingress.routes import route_labels, routes_of
+from shoal.model.spec.service import ServiceSpec
+
+
+def handing_over(
+    view: View,
+    version: AppVersion,
+    written: Mapping[str, ServiceSpec | None],
+    orphans: Collection[str],
+    *,
+    is_whole: bool,
+) -> tuple[Change, ...]:
+    """Return the change that records the routes which a new rollout moves.
+
+    Args:
+        view: the cluster before the rollout.
+        version: the rollout's version.
+        written: the specs that it writes; None for a service that it removes.
+        orphans: the services that keep running although the project lacks them.
+        is_whole: it covers the whole project, so it also ends the handovers to services
+            that an earlier rollout has failed to write.
+    """
+    plan = _HandoverPlan(view, version.app, written, orphans)
+    handovers = {handover.domain: handover for handover in plan.handovers()}
+    earlier = app_routes(view, version.app)
+    for handover in earlier.handovers if earlier and not is_whole else ():
+        if not any(plan.has_claim(taker) for taker in handover.takers):
+            handovers.setdefault(handover.domain, handover)
+    stored = view.keyed(AppRoutes, version.app)
+    by_version = {
+        number: names
+        for number, names in (stored.orphans if stored else {}).items()
+        if view.keyed(AppVersion, f"{version.app}/{number}") is not None
+    } | {version.number: plan.orphans}
+    record = AppRoutes(
+        id=AppRoutes.id_for(version.app),
+        app_version=version.number,
+        orphans={number: names for number, names in by_version.items() if names},
+        labels=tuple(plan.labels),
+    )
+    return _storing(view, record, handovers.values())
+
+
+class _HandoverPlan:
+    """Compares which services answer each domain and path, now and after a rollout.
+
+    Attributes:
+        labels: those of the stored record, and then the ones that new handovers keep.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        app: str,
+        written: Mapping[str, ServiceSpec | None],
+        orphans: Collection[str],
+    ) -> None:
+        self._view = view
+        services = [s for s in view.services_of_app(app) if not is_candidate(s.spec.labels)]
+        self._services = {service.spec.name: service for service in services}
+        self._written = written
+        present = {name: service.spec for name, service in self._services.items()}
+        self._own = {name: targets_of(routes_of(spec)) for name, spec in present.items()}
+        serving = routes_in_effect(view, services, app)
+        self._now = _claims({name: targets_of(routes) for name, routes in serving.items()})
+        specs = {name: spec for name, spec in {**present, **written}.items() if spec}
+        wanted = {name: targets_of(routes_of(spec)) for name, spec in specs.items()}
+        self._after = _claims(wanted) - outranked(wanted, orphans)
+        dropped = {*orphans, *(present.keys() - specs.keys())}
+        self.orphans = tuple(sorted(name for name in dropped if self._own.get(name)))
+        record = app_routes(view, app)
+        self.labels = list(record.labels if record else ())
+        self._kept = {
+            Claim(holder.service, holder.target): holder.kept
+            for handover in (record.handovers if record else ())
+            for holder in handover.holders
+            if holder.kept is not None
+            and holder.target not in self._own.get(holder.service, ())
+        }
+
+    def has_claim(self, taker: RouteTaker) -> bool:
+        return taker.target in self._own.get(taker.service, ())
+
+    def handovers(self) -> Iterator[Handover]:
+        changed = (self._now ^ self._after) | (self._now & self._kept.keys())
+        for domain in sorted({claim.target[0] for claim in changed}):
+            urls = {c.target for c in self._now | self._after if c.target[0] == domain}
+            takers = {claim for url in urls for claim in self._takers(url)}
+            holders = (c for c in self._now if covers(c.target, (domain, c.target[1])))
+            if takers:
+                yield Handover(
+                    domain=domain,
+                    holders=tuple(self._holder(claim, domain) for claim in sorted(holders)),
+                    takers=tuple(map(self._taker, sorted(takers))),
+                )
+
+    def _takers(self, url: RouteTarget) -> set[Claim]:
+        now, after = best_claims(self._now, url), best_claims(self._after, url)
+        servers = {claim.service for claim in now}
+        is_same = servers == {claim.service for claim in after}
+        if not now or (is_same and now.isdisjoint(self._kept)):
+            return set()
+        return {claim for claim in after if claim.service not in servers} or after
+
+    def _taker(self, claim: Claim) -> RouteTaker:
+        present, spec = self._services.get(claim.service), self._written.get(claim.service)
+        is_replaced = present and spec and not is_same_spec(spec, present.spec)
+        replaced = spec_digest(present.spec) if present and is_replaced else ""
+        return RouteTaker(service=claim.service, target=claim.target, replaced=replaced)
+
+    def _holder(self, claim: Claim, domain: str) -> RouteHolder:
+        holder = RouteHolder(service=claim.service, target=claim.target)
+        if claim.target[0] != domain:  # a wildcard has a handover of its own
+            return holder
+        holder = replace(holder, gives_up=claim not in self._after)
+        if not best_claims(self._after, claim.target):
+            return holder
+        if claim in self._kept:
+            return replace(holder, kept=self._kept[claim])
+        return replace(holder, kept=self._keep(claim.service)) if holder.gives_up else holder
+
+    def _keep(self, name: str) -> int:
+        """Add a service's present labels to `labels`; return their position."""
+        service = self._services[name]
+        private = self._view.keyed(PrivateRouteNames, service.id)
+        kept = KeptLabels(
+            labels=route_labels(service.spec), private_names=private.names if private else ()
+        )
+        if kept not in self.labels:
+            self.labels.append(kept)
+        return self.labels.index(kept)
+
+
+def _claims(targets: Mapping[str, Iterable[RouteTarget]]) -> set[Claim]:
+    return {Claim(name, target) for name in targets for target in targets[name]}
+
+
+def _storing(
+    view: View, record: AppRoutes, handovers: Collection[Handover]
+) -> tuple[Change, ...]:
+    """Return the change that stores the record with these handovers and only their labels."""
+    if not (handovers or record.orphans):
+        return delete(view, AppRoutes, app_name(record))
+    used = sorted({h.kept for one in handovers for h in one.holders if h.kept is not None})
+
+    def renumbered(holder: RouteHolder) -> RouteHolder:
+        return holder if holder.kept is None else replace(holder, kept=used.index(holder.kept))
+
+    record = replace(
+        record,
+        handovers=tuple(
+            replace(h, holders=tuple(map(renumbered, h.holders))) for h in handovers
+        ),
+        labels=tuple(record.labels[position] for position in used),
+    )
+    return (put(view, record),)
+
+
+def has_handovers(view: View) -> bool:
+    return any(record.handovers for record in view.all_keyed(AppRoutes))
+
+
+def finished_handovers(view: View) -> Iterator[Change]:
+    """Yield the changes that end the handovers which are over, or have no holder left."""
+    for record in view.all_keyed(AppRoutes):
+        handovers = record.handovers if app_routes(view, app_name(record)) else ()
+        left = [
+            handover
+            for handover in handovers
+            if any(view.service_named(holder.service) for holder in handover.holders)
+            and not is_over(view, record, handover)
+        ]
+        if len(left) < len(record.handovers):
+            yield from _storing(view, record, left)
+
+
+async def end_handovers(view: View, commit: Commit) -> None:
+    """End finished handovers, so that no later failure brings an old route back."""
+    await commit.write_each("routes were handed over", finished_handovers(view))

@@ -1,0 +1,67 @@
+"""The routes that a change of an app moves from one of its services to another. Pure."""
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from shoal.model.objects import KeyedObject
+
+RouteTarget = tuple[str, str]
+"""A domain and a path, as in `Rule.targets`."""
+
+
+class KeptLabels(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """The routing labels that a service had, and its `PrivateRouteNames` at that time."""
+
+    labels: Mapping[str, str]
+    private_names: tuple[str, ...] = ()
+
+
+class RouteHolder(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A service that had a route when the change began.
+
+    Attributes:
+        gives_up: the new version does not give it this route.
+        kept: the position in `AppRoutes.labels` of the labels that keep the route in effect
+            while the service's spec lacks it. None if no other route replaces this one.
+    """
+
+    service: str
+    target: RouteTarget
+    gives_up: bool = False
+    kept: int | None = None
+
+
+class RouteTaker(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """A service that gets requests which it did not get before.
+
+    `replaced` is the digest of the spec that the change replaces, if any.
+    """
+
+    service: str
+    target: RouteTarget
+    replaced: str = ""
+
+
+class Handover(Struct, frozen=True, kw_only=True, gc=False):
+    """A domain that keeps the routes of its `holders` until all its `takers` are ready."""
+
+    domain: str
+    holders: tuple[RouteHolder, ...]
+    takers: tuple[RouteTaker, ...]
+
+
+class AppRoutes(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Where an app's routes differ from its services' labels, keyed by the app.
+
+    Attributes:
+        app_version: of the rollout that it was written with.
+        orphans: by the app's versions, the services with routes that the project did not have.
+    """
+
+    table = "app-routes"
+
+    app_version: int
+    orphans: Mapping[int, tuple[str, ...]] = {}
+    handovers: tuple[Handover, ...] = ()
+    labels: tuple[KeptLabels, ...] = ()
