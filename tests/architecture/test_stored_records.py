@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 import msgspec
+import pytest
 
 from tests.upgrade import stored
 from tests.upgrade.difference import lost
@@ -23,11 +24,19 @@ def records(lines: bytes) -> dict[str, list[object]]:
     return found
 
 
-def rewritten(writer: Version, by: Version) -> Iterator[tuple[str, object, object]]:
-    """Yield each record of a shared kind, as `writer` wrote it and `by` rewrote it."""
-    written = writer.describe("stored.py", "write")
-    before, after = records(written), records(by.run("stored.py", "rewrite", told=written))
-    assert writer is TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
+def written_by(version: Version) -> bytes:
+    return version.describe("stored.py", "write")
+
+
+def store_kinds(version: Version) -> set[str]:
+    return {kind for kind in records(written_by(version)) if kind.startswith(stored.STORE)}
+
+
+def rewritten(written: bytes, by: Version, *flags: str) -> Iterator[tuple[str, object, object]]:
+    """Yield each record of a kind that `by` knows, before and after `by` rewrote it."""
+    before = records(written)
+    after = records(by.run("stored.py", "rewrite", *flags, told=written))
+    assert by is not TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
     for kind in after:
         for original, other in zip(before[kind], after[kind], strict=True):
             yield kind, original, other
@@ -37,18 +46,40 @@ def where(kind: str, sentences: Iterable[str]) -> set[str]:
     return {f"{kind}: {sentence.partition(':')[0]}" for sentence in sentences}
 
 
-def test_release_preserves_records_written_by_current_version(release: Version) -> None:
+def lost_by_release(written: bytes, release: Version) -> set[str]:
     gone: set[str] = set()
-    for kind, before, after in rewritten(TODAY, by=release):
+    for kind, before, after in rewritten(written, release, "--keep-unknown"):
         if kind.startswith(stored.STORE):
             gone |= where(kind, lost(before, after))
         else:  # a host's file may have unknown fields, but known ones must keep their values
             gone |= where(kind, lost(after, before))
-    assert gone == set(), "new data needs a key of its own: docs/design/versions.md"
+    return gone
+
+
+def test_release_preserves_records_written_by_current_version(release: Version) -> None:
+    assert lost_by_release(written_by(TODAY), release) == set(), (
+        "only a kind of record from 0.4 or later may get a new field: docs/design/versions.md"
+    )
 
 
 def test_current_version_preserves_records_written_by_release(release: Version) -> None:
     gone: set[str] = set()
-    for kind, before, after in rewritten(release, by=TODAY):
+    for kind, before, after in rewritten(written_by(release), by=TODAY):
         gone |= where(kind, lost(before, after))
     assert gone == set()
+
+
+@pytest.mark.release
+def test_new_field_is_refused_in_exactly_the_kinds_from_before_0_4(
+    release: Version, third: Version
+) -> None:
+    with_new_field = b"".join(
+        b"%s %s\n" % (kind.encode(), msgspec.json.encode({**record, "later": 1}))
+        for kind, variants in records(written_by(TODAY)).items()
+        if kind.startswith(stored.STORE)
+        for record in variants
+    )
+    refused = store_kinds(third) & store_kinds(release)
+    assert lost_by_release(with_new_field, release) == {
+        f"{kind}: later is gone" for kind in refused
+    }

@@ -133,8 +133,10 @@ def test_manager_of_a_release_admits_this_version_if_it_reads_the_store(release)
 
 
 @pytest.mark.release
-def test_later_release_says_which_managers_admit_it(second, third, fourth, fifth) -> None:
-    managers = (second, third, fourth, fifth, TODAY)
+def test_later_release_says_which_managers_admit_it(
+    second, third, fourth, fifth, sixth
+) -> None:
+    managers = (second, third, fourth, fifth, sixth, TODAY)
     for oldest in managers[1:]:
         later = Release("0.9.0", oldest.number)
         admitting = [manager for manager in managers if not admission_refusal(manager, later)]

@@ -14,7 +14,7 @@ from tests.machine.test_package_upgrade import LIVES, RUNNING, install
 from tests.systems.laptop import Laptop
 from tests.systems.packages import build_native
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
-from tests.upgrade.versions import FIFTH, FOURTH, SECOND, THIRD, unpack
+from tests.upgrade.versions import FIFTH, FOURTH, SECOND, SIXTH, THIRD, unpack
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
@@ -41,7 +41,7 @@ def released_package(commit: str) -> Path:
 def host(package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
     """A manager of 0.2.0 with one task."""
     files = [
-        *map(released_package, (SECOND, THIRD, FOURTH, FIFTH)),
+        *map(released_package, (SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
         ROOT / "build/images/busybox-latest.tar",
     ]
     with scratch_system(release_root("bookworm"), tmp_path / "m1", systemd=True) as system:
@@ -80,7 +80,7 @@ def test_each_release_upgrades_directly_and_returns_one_version_at_a_time(
         check_runs(version)
     assert "downgrade to 0.4.0 first" in laptop.shoal(*upgrade)
     check_runs(__version__)
-    for version in ("0.4.0", "0.5.0"):
+    for version in ("0.4.0", "0.5.0", "0.6.0"):
         host.run(install(version))
         check_runs(version)
         assert "downgrade" not in laptop.shoal(*upgrade)

@@ -2,7 +2,8 @@
 
 `write` prints fully populated records of every kind, in enough variants to cover each enum
 member and value type. `rewrite` decodes such records as that version would, and prints them
-encoded again. Lines of both are `KIND RECORD`.
+encoded again; with `--keep-unknown`, it keeps the new fields that `may_get_fields` allows.
+Lines of both are `KIND RECORD`.
 """
 
 import importlib
@@ -93,12 +94,16 @@ SINCE_FIFTH = (
 )
 """The same for version 0.5.0. The sealed logins of a git source are a mapping, not a struct."""
 
+SINCE_SIXTH = ("shoal.common.dns.zone_file:_Content",)
+"""The same for version 0.6.0. The users of a volume are a mapping, not a struct."""
+
 ADDED_IN = {
     (0, 1): FILES,
     (0, 2): SINCE_SECOND,
     (0, 3): SINCE_THIRD,
     (0, 4): SINCE_FOURTH,
     (0, 5): SINCE_FIFTH,
+    (0, 6): SINCE_SIXTH,
 }
 
 FORMER_MODULES = {
@@ -145,6 +150,22 @@ FORMER_NAMES = {
 STORE = "shoal/"
 """The prefix of kinds in the cluster's store; the other kinds are from `FILES`."""
 
+KINDS_BEFORE_FOURTH = """
+    access acme-account address-plan alert alert-channel alert-settings alert-silence
+    anonymous-volumes app-binds app-domains app-edits app-images app-origin app-placement
+    app-restore app-settings app-user app-version app-version-note app-version-sources
+    applied backup-schedule canary certificate certificate-order certificate-renewal cluster
+    cluster-plugin compose-files config constraint-waivers dashboard-domain deployer-images
+    deployer-sidecar describe discarded-copy ended-session exposed-ports external-volumes
+    format host-mount-volume ingress ingress-ca last-backup mesh mesh-member mesh-report
+    namespace-owners network network-demand node node-addresses node-replication
+    node-volume-details node-volumes oidc oidc-email-trust one-off outdated-volume
+    private-route-names replicated-volume rollout routes scale secret service service-stop
+    session sign-in-link spec status task usage user volume-backup volume-backup-schedule
+    volume-claim volume-hold volume-request
+"""
+"""The store's kinds that 0.3.0 has. Its managers drop unknown fields when they rewrite one."""
+
 
 def kinds() -> Mapping[str, Any]:
     """Return every stored type by name."""
@@ -170,16 +191,25 @@ def write() -> Iterator[tuple[str, bytes]]:
             yield name, _record(value)
 
 
-def rewrite(lines: Iterator[bytes]) -> Iterator[tuple[str, bytes]]:
+def rewrite(lines: Iterator[bytes], *, keeps_unknown: bool) -> Iterator[tuple[str, bytes]]:
     known = kinds()
     for line in lines:
         name, _, record = line.partition(b" ")
         if (kind := known.get(name.decode())) is None:
             continue
         try:
-            yield name.decode(), _record(msgspec.json.decode(record, type=kind))
+            rewritten = _record(msgspec.json.decode(record, type=kind))
         except msgspec.ValidationError as error:
             sys.exit(f"{name.decode()} cannot be read: {error}: {record.decode()}")
+        if keeps_unknown and may_get_fields(name.decode()):
+            unknown_fields = importlib.import_module("manager.store.unknown_fields")
+            rewritten = unknown_fields.with_unknown_fields(record, rewritten, kind)
+        yield name.decode(), rewritten
+
+
+def may_get_fields(name: str) -> bool:
+    """Whether all managers that know a kind of the store keep its unknown fields."""
+    return name.startswith(STORE) and name[len(STORE) :] not in KINDS_BEFORE_FOURTH.split()
 
 
 def _record(value: Any) -> bytes:
@@ -229,6 +259,7 @@ _PLAIN: Mapping[type[inspect.Type], Callable[[int], Any]] = {
 
 
 if __name__ == "__main__":
-    told = write() if sys.argv[1] == "write" else rewrite(iter(sys.stdin.buffer))
+    lines, keeps = iter(sys.stdin.buffer), "--keep-unknown" in sys.argv
+    told = write() if sys.argv[1] == "write" else rewrite(lines, keeps_unknown=keeps)
     for name, record in told:
         sys.stdout.buffer.write(name.encode() + b" " + record + b"\n")

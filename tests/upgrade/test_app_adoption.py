@@ -15,7 +15,7 @@ from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import restart_with
 from tests.upgrade.user import User
-from tests.upgrade.versions import SECOND, TODAY, Version
+from tests.upgrade.versions import SECOND, TODAY, Version, since_second
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
@@ -220,7 +220,7 @@ def check_rules(shop: App, values: str) -> None:
     shop.shoal("rollback", "shop", "2")
 
 
-@pytest.mark.parametrize("release", ["second", "third", "fourth", "fifth"], indirect=True)
+@since_second
 def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
     user, release, third, fourth
 ):
@@ -256,7 +256,7 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
     assert (shop.runs(), shop.replicas(), shop.behind()) == (f"2 three {level}", 2, [])
 
 
-@pytest.mark.parametrize("release", ["second", "third", "fourth", "fifth"], indirect=True)
+@since_second
 def test_hotfixes_since_the_last_stored_version_can_be_returned_to(user):
     fixed, undone = App(user, "fixed"), App(user, "undone")
     for app in (fixed, undone):
@@ -281,7 +281,7 @@ def test_hotfixes_since_the_last_stored_version_can_be_returned_to(user):
         app.await_releases("1", "1")
 
 
-@pytest.mark.parametrize("release", ["second", "third", "fourth", "fifth"], indirect=True)
+@since_second
 def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
     cluster = user.cluster
     good, bad, manual = apps = [
@@ -322,7 +322,7 @@ def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
         app.await_releases("1", "1", "1")
 
 
-@pytest.mark.parametrize("release", ["third", "fourth", "fifth"], indirect=True)
+@pytest.mark.parametrize("release", ["third", "fourth", "fifth", "sixth"], indirect=True)
 def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
     cluster, apps = user.cluster, list[App]()
     user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
@@ -358,7 +358,7 @@ def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
         app.await_releases("1", "1")
 
 
-@pytest.mark.parametrize("release", ["third", "fourth", "fifth"], indirect=True)
+@pytest.mark.parametrize("release", ["third", "fourth", "fifth", "sixth"], indirect=True)
 def test_automatic_canary_and_promotion_go_on_after_an_upgrade(user):
     user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
     judged, promoted = apps = [App(user, n, routed_web(n)) for n in ("judged", "promoted")]

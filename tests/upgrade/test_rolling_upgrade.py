@@ -200,7 +200,7 @@ def nothing_lost(
     check_no_daemon_failed(cluster)
 
 
-@pytest.mark.parametrize(("release", "network"), [("fifth", "mesh")], indirect=["release"])
+@pytest.mark.parametrize(("release", "network"), [("sixth", "mesh")], indirect=["release"])
 def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) -> None:
     with nothing_lost(cluster, blog, added_data):
         for host in ("m2", "m3", "m1", "w1", "w2"):  # as `shoal cluster upgrade` does
@@ -220,6 +220,8 @@ def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) 
         ("fourth", "mesh"),
         ("fifth", "plain"),
         ("fifth", "mesh"),
+        ("sixth", "plain"),
+        ("sixth", "mesh"),
     ],
     indirect=["release"],
 )

@@ -31,7 +31,16 @@ FOURTH = "5c4973fe"
 """Version 0.4.0, which adds git sources, the floating IP and DNS records."""
 FIFTH = "83a809a2f"
 """Version 0.5.0, which adds image updates with their backups, git grants and redirects."""
-RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0", FOURTH: "0.4.0", FIFTH: "0.5.0"}
+SIXTH = "3897fb76e"
+"""Version 0.6.0, which adds first starts, rolled-back images and marks of doubt on backups."""
+RELEASES = {
+    FIRST: "0.1.0",
+    SECOND: "0.2.0",
+    THIRD: "0.3.0",
+    FOURTH: "0.4.0",
+    FIFTH: "0.5.0",
+    SIXTH: "0.6.0",
+}
 """The released commits, with their versions."""
 
 _CACHE = ROOT / "build" / "releases"
@@ -98,8 +107,13 @@ def fifth(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(FIFTH, tmp_path_factory)
 
 
-_OLDER = ("first", "second", "third", "fourth")
-_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "fifth"]
+@pytest.fixture(scope="session")
+def sixth(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(SIXTH, tmp_path_factory)
+
+
+_OLDER = ("first", "second", "third", "fourth", "fifth")
+_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "sixth"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
 

@@ -159,7 +159,7 @@ shoal alerts set --delay 5m
 shoal audit --since 2h shop
 shoal upgrade status
 shoal upgrade finish
-shoal upgrade check 0.6.0
+shoal upgrade check 0.7.0
 shoal install
 shoal uninstall
 shoal doctor
