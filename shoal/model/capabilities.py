@@ -62,6 +62,7 @@ class Capability(Enum):
     LAN_ROUTES = "0.6", "the default route of a macvlan or ipvlan network"
     GZIP_STEPS = "0.6", "sharing compressed build steps"
     VOLUME_OPTIONS = "0.6", "changing the options of a volume"
+    ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

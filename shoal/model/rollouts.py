@@ -188,6 +188,9 @@ class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
         ready: the most tasks that were ready, and `seen` checksums of the others' states.
         noted_at: when those were last changed.
         ready_at: when all tasks were found ready, if a node's clock is ahead.
+        began_at: set only under a policy with a grace or a limit.
+        spec_version: set only under a policy that follows updates.
+        slow_since: set only under a policy that leaves a slow start.
     """
 
     old: tuple[TaskID, ...] = ()
@@ -201,6 +204,9 @@ class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
     ready_at: datetime | None = None
     copying_since: datetime | None = None
     trouble: Trouble | None = None
+    began_at: datetime | None = None
+    spec_version: int | None = None
+    slow_since: datetime | None = None
 
 
 class StepTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

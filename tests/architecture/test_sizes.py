@@ -11,6 +11,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 MOST_LINES_OF_MODULE = 450
 MOST_LINES_OF_FUNCTION = 60
+LONGER_MODULES = {"manager/apps/verdict/verdict.py": 800}
+"""A reader should see all cases of these decisions together."""
 _NOT_CODE = {
     *(tokenize.COMMENT, tokenize.NL, tokenize.NEWLINE, tokenize.INDENT, tokenize.DEDENT),
     *(tokenize.ENCODING, tokenize.ENDMARKER),
@@ -41,7 +43,8 @@ def code_lines(text: str) -> set[int]:
 def oversized(path: Path, most_lines_of_function: float) -> list[str]:
     """Describe the module and those of its functions that have too many lines of code."""
     text = path.read_text()
-    spans = [("the module", range(1, text.count("\n") + 2), MOST_LINES_OF_MODULE)]
+    own = (most for name, most in LONGER_MODULES.items() if path == ROOT / name)
+    spans = [("the module", range(1, text.count("\n") + 2), next(own, MOST_LINES_OF_MODULE))]
     if len(spans[0][1]) > most_lines_of_function:
         spans += [
             (node.name, range(node.lineno, node.end_lineno + 1), most_lines_of_function)

@@ -16,6 +16,7 @@ from manager.backup.recreation.later_definitions import LaterDefinitions
 from manager.backup.recreation.node_copies import with_snapshots
 from manager.backup.recreation.progress import noting
 from manager.backup.recreation.recreation_report import recreation_status
+from manager.backup.recreation.recreation_start import RecreationStart
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore.restore_plan import check_request
 from manager.backup.volume_restore.restore_requests import restore_status, start_restore
@@ -51,6 +52,7 @@ class RecreationHandlers:
         self._now = backend.clock.now
         self._storages = storages_of(backend)
         self._images = ImageTransfer(backend.image_hosts, backend.agents)
+        self._starts = RecreationStart(self._operations, backend.clock)
         deployer = Deployer(self._operations, backend.clock, backend.ask_agent)
         self.definitions = LaterDefinitions(
             self._operations, backend.clock, deployer, self._storages, self._images
@@ -65,7 +67,17 @@ class RecreationHandlers:
         if self._memory.keyed(Recreation, RECREATED) is None:
             return call.json(None)
         absent, cluster = await self._absent_images(), self._memory.loaded_cluster()
-        return call.json(recreation_status(self._memory, cluster.id, self._record(), absent))
+        view, starts = self._memory, self._starts
+        if (
+            not all(restore.has_ended for restore in view.all_keyed(AppRestore))
+            or starts.waiting
+        ):
+            starts.judge_anew()  # any service may need one that is still to come
+        return call.json(
+            recreation_status(
+                view, cluster.id, self._record(), absent, starts.judge, starts.waiting
+            )
+        )
 
     async def _absent_images(self) -> set[str]:
         """Return the digests that neither a registry nor a node has."""
@@ -77,6 +89,7 @@ class RecreationHandlers:
     @handles(shoal_routes.RECREATION_CONTINUE)
     async def go_on(self, call: Call) -> web.StreamResponse:
         origin = await call.body(Origin)
+        self._starts.judge_anew()
         check_request(RestoreRequest(at=origin.at))
         if origin.source is not None:
             check_destination(origin.source.destination, origin.source.credentials)
@@ -133,11 +146,17 @@ class RecreationHandlers:
 
     @handles(shoal_routes.RECREATION_START)
     async def start(self, call: Call) -> web.StreamResponse:
-        apps = (await call.body(StartRequest)).except_apps
-        await self._write(
-            lambda: recreation_steps.starting(self._memory, self._record(), apps, self._now()),
-            "started after the restore",
-        )
+        request, view = await call.body(StartRequest), self._memory
+
+        def decide() -> Iterable[Change]:
+            record = self._record()
+            held = recreation_steps.startable(view, record, request.except_apps)
+            due = () if request.in_order else held
+            return recreation_steps.starting(view, record, due, self._now())
+
+        await self._write(decide, "started after the restore")
+        if request.in_order:
+            await self._starts.advance(request.except_apps)
         return call.empty()
 
     @handles(shoal_routes.RECREATION_LATER_APPS)

@@ -15,7 +15,7 @@ from manager.apps.commands.copy_spec import copy_spec, node_of_replica
 from manager.apps.commands.run_spec import check_data_is_free, is_server, run_spec
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.node_versions import require_new_nodes
-from manager.apps.services.service_watch import ERROR_WAIT, NO_ROOM_WAIT
+from manager.apps.verdict.verdict import ERROR_WAIT, NO_ROOM_WAIT
 from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.operations import Operations
 from manager.operations.services import new_service

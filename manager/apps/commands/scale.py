@@ -1,7 +1,9 @@
 """Follows services that were just scaled. It writes nothing, so a deploy goes on beside it."""
 
 import asyncio
-from datetime import datetime, timedelta
+from datetime import timedelta
+
+from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.plan.planner import DeployPlan
@@ -12,12 +14,12 @@ from manager.apps.rollout.reporting.progress import (
     ProgressLines,
     Send,
 )
-from manager.apps.rollout.reporting.wording import failure_of, progress_of, task_detail
-from manager.apps.rollout.slow_starts import SlowStartWatch
-from manager.apps.services.alarm import Alarm
-from manager.apps.services.service_watch import look_at, new_watch
+from manager.apps.rollout.reporting.wording import failure_of, progress_of
+from manager.apps.rollout.slow_starts import overdue_failures
+from manager.apps.verdict.policy import SCALE
+from manager.apps.verdict.verdict import Waiting, Working
+from manager.apps.verdict.watcher import Watcher
 from manager.operations.operations import Operations
-from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, Readiness, update_state
 from manager.state.serving import count_tasks
 from manager.state.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -25,11 +27,10 @@ from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.defaults import replicas_of, update_rule
+from shoal.model.defaults import replicas_of
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase, Trouble, Watch
-from shoal.model.states import FailureAction, UpdateState
+from shoal.model.rollouts import Phase, Trouble
 
 
 class ScaleWatch:
@@ -42,11 +43,9 @@ class ScaleWatch:
         self._memory = operations.memory
         self._clock = clock
         self._plan = plan
-        self._timeout = timeout
-        self._watches: dict[tuple[str, int], Watch] = {}
+        self._watcher = Watcher(self._memory, replace(SCALE, timeout=timeout))
         self._ended: dict[str, Progress] = {}
         self._failures: list[ServiceFailure] = []
-        self._slow_starts = SlowStartWatch(self._memory)
 
     async def run(self, send: Send) -> None:
         """Send the plan's notices, progress events, and the verdict."""
@@ -58,7 +57,7 @@ class ScaleWatch:
                 changed.clear()
                 shown = [self._ended.get(short_name(s.spec)) or self._look(s) for s in steps]
                 self._ended = {line.name: line for line in shown if line.done}
-                await lines.show(shown)
+                await lines.show(shown, self._watcher.new_advice())
                 if len(self._ended) == len(steps):
                     break
                 await asyncio.sleep(REST_SECONDS)
@@ -69,31 +68,20 @@ class ScaleWatch:
         view, now, name = self._memory, self._clock.now(), short_name(step.spec)
         if (service := view.service_named(step.spec.name)) is None:
             return self._failed(name, Trouble("it was removed meanwhile"), "")
-        key = (name, service.spec_version)
-        watch = self._watches.get(key) or new_watch(view, service, now)
-        watch, tasks, is_settled = look_at(
-            view, service, watch, Alarm(view, now), self._timeout
-        )
-        self._watches[key] = watch
-        counts, state = count_tasks(view, service), update_state(service)
-        # Which spec the tasks have is the update's concern.
-        steady = counts.running - _about_to_crash(service, tasks, now)
-        is_enough = state in (*IN_PROGRESS, *PAUSED) and steady >= counts.desired
-        if is_settled or is_enough:
+        look = self._watcher.look(service, now)
+        if isinstance(look, Waiting):
+            return progress_of(name, Phase.WATCHING, "Scaling", look.detail)
+        if isinstance(look, Working):
             word = "Running" if step.action is Action.KEEP else "Scaled"
             word = "Stopped" if is_stopped(view, service) else word
-            desired = tasks.desired
+            desired = look.tasks.desired
             return progress_of(name, Phase.SUCCEEDED, word, f"{desired}/{desired}")
-        rolls_back = update_rule(service.spec).failure_action is FailureAction.ROLLBACK
-        if watch.trouble is not None and not (state is UpdateState.UPDATING and rolls_back):
-            stands = f"{counts.running} of {counts.desired} tasks running"
-            outcome = f"{name} keeps its new replicas: {stands}"
-            return self._failed(name, watch.trouble, outcome)
-        timeout = self._timeout.total_seconds()
-        if overdue := self._slow_starts.all_overdue([service], timeout, now):
+        if overdue := overdue_failures(view, [look], now):
             self._failures += overdue
-            return progress_of(name, Phase.FAILED, "Error", overdue[0].message)
-        return progress_of(name, Phase.WATCHING, "Scaling", task_detail(tasks, service))
+            return progress_of(name, Phase.FAILED, "Error", look.trouble.message)
+        counts = count_tasks(view, service)
+        stands = f"{counts.running} of {counts.desired} tasks running"
+        return self._failed(name, look.trouble, f"{name} keeps its new replicas: {stands}")
 
     def _failed(self, name: str, trouble: Trouble, outcome: str) -> Progress:
         self._failures.append(failure_of(name, trouble, outcome))
@@ -116,9 +104,3 @@ class ScaleWatch:
             status=app_status(self._memory, app, self._operations.me),
             failures=tuple(self._failures),
         )
-
-
-def _about_to_crash(service: Service, tasks: Readiness, now: datetime) -> int:
-    """Count the tasks of a spec that has crashed, which have not run for the monitor period."""
-    ages = (abs(now - task.reported_at) for task in tasks.running)  # a clock may be ahead
-    return sum(age < update_rule(service.spec).monitor for age in ages) if tasks.crashed else 0

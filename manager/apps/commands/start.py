@@ -21,17 +21,17 @@ from manager.apps.rollout.reporting.progress import (
     ProgressLines,
     Send,
 )
-from manager.apps.rollout.reporting.wording import failure_of, progress_of
+from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.rollout.shell import Shell
-from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
+from manager.apps.rollout.slow_starts import not_ready, overdue_failures
 from manager.apps.rollout.spec_writer import StartWriter
-from manager.apps.rollout.states import Rollout, States
+from manager.apps.rollout.states import Rollout, first_states
 from manager.apps.services.service_specs import with_force_update
-from manager.apps.services.service_watch import blaming
+from manager.apps.verdict.policy import DEPLOY, FOLLOW, START, Policy
+from manager.apps.verdict.watcher import Watcher
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.ended_services import is_server
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -43,7 +43,7 @@ from shoal.model.defaults import is_job
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase, RolloutTimers, StepState
+from shoal.model.rollouts import Phase, StepState
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5
@@ -92,12 +92,16 @@ class Start:
             step.spec.name: step
             for step in _steps(view, app, named, needed, self._ended, restarts=restarts)
         }
-        groups, timers = member_groups(view, steps), RolloutTimers(id=RolloutTimers.id_for(app))
-        rollout = Rollout(steps=steps, groups=groups, timeout=timeout, began_at=clock.now())
-        states = States(services=dict.fromkeys(steps, StepState()), timers=timers)
-        self._shell = Shell(view, clock, writer, rollout, states)
+        rollout = Rollout(
+            steps=steps,
+            groups=member_groups(view, steps),
+            timeout=timeout,
+            began_at=clock.now(),
+            policy_of=self._policy_of,
+        )
+        self._shell = Shell(view, clock, writer, rollout, first_states(app, rollout))
         self._clock = clock
-        self._slow_starts = SlowStartWatch(view)
+        self._watcher = Watcher(view, replace(FOLLOW, timeout=timeout))
         self._overdue: tuple[ServiceFailure, ...] = ()
         self._verb = "restart" if restarts else "start"
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app
@@ -137,11 +141,15 @@ class Start:
         await self._operations.barrier.wait()
         await self._shell.advance()
         states = self._shell.states
-        await lines.show(_progress(self._steps[name], s) for name, s in states.services.items())
         watched = (name for name, s in states.services.items() if s.phase is Phase.WATCHING)
-        services = filter(None, map(self._memory.service_named, watched))
-        timeout = self._shell.rollout.timeout.total_seconds()
-        self._overdue = self._slow_starts.all_overdue(services, timeout, self._clock.now())
+        services, now = (
+            filter(None, map(self._memory.service_named, watched)),
+            self._clock.now(),
+        )
+        looks = [self._watcher.look(service, now) for service in services]
+        self._overdue = overdue_failures(self._memory, looks, now)
+        shown = (_progress(self._steps[name], s) for name, s in states.services.items())
+        await lines.show(shown, self._watcher.new_advice())
         return states.is_done or bool(self._overdue)
 
     def _verdict(self, error: str) -> Verdict:
@@ -153,7 +161,6 @@ class Start:
             for s in states.values()
             if s.failure
         )
-        failures += tuple(self._exited_servers())
         changed = any(step.action is not Action.KEEP for step in self._steps.values())
         if failures and not error:
             error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"
@@ -177,20 +184,8 @@ class Start:
             failures=(*failures, *self._overdue),
         )
 
-    def _exited_servers(self) -> Iterator[ServiceFailure]:
-        """Yield the started servers that have exited with 0, which a deploy would accept."""
-        view = self._memory
-        for name, state in self._shell.states.services.items():
-            service = view.service_named(name)
-            if (
-                service is None
-                or state.phase is not Phase.SUCCEEDED
-                or name in self._may_complete
-            ):
-                continue
-            if (exited := readiness_of(view, service).completed) and is_server(view, service):
-                trouble = blaming(view, exited[0], "exited with status 0, and is not running")
-                yield failure_of(short_name(service.spec), trouble, "")
+    def _policy_of(self, service: Service) -> Policy:
+        return DEPLOY if service.spec.name in self._may_complete else START
 
 
 def _progress(step: ServiceStep, now: StepState) -> Progress:

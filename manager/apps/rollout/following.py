@@ -1,7 +1,8 @@
 """Streams a stored rollout to a client, on any manager. It changes nothing of it."""
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import timedelta
 from functools import partial
 
 from msgspec.structs import replace
@@ -29,8 +30,12 @@ from manager.apps.rollout.reporting.progress import (
     Send,
 )
 from manager.apps.rollout.reporting.results import stopped
-from manager.apps.rollout.reporting.wording import progress_of, task_detail
-from manager.apps.rollout.slow_starts import SlowStartWatch, not_ready
+from manager.apps.rollout.reporting.wording import progress_of
+from manager.apps.rollout.slow_starts import SlowOutput, not_ready, overdue_failures
+from manager.apps.verdict.policy import FOLLOW
+from manager.apps.verdict.verdict import ServiceVerdict, Waiting
+from manager.apps.verdict.waits import QUIET, wait_for_stop
+from manager.apps.verdict.watcher import Watcher
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.conversion_notices import left_out_notices
 from manager.apps.volumes.hidden_files import hidden_file_warnings
@@ -42,7 +47,6 @@ from manager.apps.volumes.image_volumes import (
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.operations.operations import Operations
-from manager.orchestration.tasks.readiness import readiness_of, waiting_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
@@ -51,15 +55,15 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.apps.warnings import warning_notices
-from shoal.model.canary.records import Canary, CanaryMode
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.errors import Unavailable
+from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult, StoredStep
 
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
 _SEED_STATE_SECONDS = 5.0
-_STARTING = (Phase.CANARY, Phase.WATCHING)
 
 
 class Follower:
@@ -94,7 +98,9 @@ class Follower:
         self._seen = self._stored()
         self._sent: set[Progress | str] = set()
         self._check: RolloutCheck | None = None
-        self._slow_starts = SlowStartWatch(self._memory)
+        timeout = timedelta(seconds=self._seen.timeout if self._seen is not None else 0)
+        self._watcher = Watcher(self._memory, replace(FOLLOW, timeout=timeout))
+        self._slow_output = SlowOutput(self._memory, ask_agent)
         self._overdue: tuple[ServiceFailure, ...] = ()
         self.email = ""
         self.has_work = True
@@ -202,7 +208,10 @@ class Follower:
             return stopped(self._app, f"another request has taken over without {left}")
         self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
-        await lines.show([*data_lines(self._memory, rollout), *self._lines(rollout)])
+        starting, now = self._starting(rollout), self._operations.clock.now()
+        looks = {name: self._watcher.look(service, now) for name, service in starting.items()}
+        shown = [*data_lines(self._memory, rollout), *self._lines(rollout, looks)]
+        await lines.show(shown, self._watcher.new_advice())
         news: list[Progress | str] = [*rollout.notices]
         if (check := self._check) is not None:
             news += (*check.ingress, *self._waiting_lines(check))
@@ -217,18 +226,11 @@ class Follower:
         if is_held:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
-        return rollout.result or await self._follow_slow_starts(rollout, send)
-
-    async def _follow_slow_starts(
-        self, rollout: AppRollout, send: Send
-    ) -> RolloutResult | None:
-        """Show the output of slow tasks. Return a result if the request waits no longer."""
-        watched = (n for n, step in rollout.services.items() if step.now.phase in _STARTING)
-        services = list(filter(None, map(self._memory.service_named, watched)))
-        slow, now = self._slow_starts, self._operations.clock.now()
-        self._overdue = slow.all_overdue(services, rollout.timeout, now)
+        if rollout.result is not None:
+            return rollout.result
+        self._overdue = overdue_failures(self._memory, looks.values(), now)
         if not self._overdue:
-            await slow.show_output(services, self._ask_agent, send)
+            await self._slow_output.show(starting.values(), send)
             return None
         summary = (
             f"the deploy of {self._app} has not finished: {not_ready(self._overdue)}."
@@ -236,6 +238,18 @@ class Follower:
             f" see `shoal ps {self._app}`"
         )
         return RolloutResult(succeeded=False, summary=summary)
+
+    def _starting(self, rollout: AppRollout) -> dict[str, Service]:
+        """Return the services that the rollout waits for; during a canary, the candidate."""
+        view, found = self._memory, {}
+        for name, step in rollout.services.items():
+            service = view.service_named(name)
+            if service is not None and step.now.phase is Phase.CANARY:
+                canary = view.keyed(Canary, service.id)
+                service = view.service(canary.candidate) if canary is not None else None
+            if service is not None and step.now.phase in (Phase.CANARY, Phase.WATCHING):
+                found[name] = service
+        return found
 
     def _left_out_by(self, rollout: AppRollout) -> str:
         """Return a service without a result that another deploy of this version skips."""
@@ -285,22 +299,36 @@ class Follower:
             if step.now.phase is Phase.HELD
         )
 
-    def _lines(self, rollout: AppRollout) -> Iterator[Progress]:
+    def _lines(
+        self, rollout: AppRollout, looks: Mapping[str, ServiceVerdict]
+    ) -> Iterator[Progress]:
         for name, step in rollout.services.items():
             detail, service = step.now.detail, self._memory.service_named(name)
-            if service and step.now.phase is Phase.WATCHING and not step.now.rolls_back_for:
-                waiting = waiting_of(self._memory, service)
-                detail = task_detail(
-                    readiness_of(self._memory, service).without(waiting), service
-                )
-            elif service and step.now.phase is Phase.CANARY:
-                detail = self._canary_detail(service) or detail
+            look = looks.get(name)
+            if service and step.now.phase is Phase.CANARY:
+                detail = self._canary_detail(service, look) or detail
+            elif step.now.phase is Phase.REMOVING and step.service_id is not None:
+                detail = self._removal_detail(step.service_id) or detail
+            elif look is not None and not step.now.rolls_back_for:
+                detail = look.detail
+            elif isinstance(look, Waiting) and look.is_explained:
+                detail = f"{detail}; {look.detail}"
             yield progress_of(step.key, step.now.phase, step.now.state, detail)
 
-    def _canary_detail(self, service: Service) -> str:
+    def _removal_detail(self, service: ServiceID) -> str:
+        since = self._operations.clock.now() - QUIET
+        tasks = (t for t in self._memory.tasks_of_service(service) if t.updated_at <= since)
+        wait = wait_for_stop(self._memory, tasks)
+        self._watcher.advise(wait.advice)
+        return wait.reason
+
+    def _canary_detail(self, service: Service, look: ServiceVerdict | None) -> str:
         canary, read = self._memory.keyed(Canary, service.id), self._operations.read_traffic
         if canary is None:
             return ""
+        is_starting = canary.phase is CanaryPhase.STARTING
+        if is_starting and isinstance(look, Waiting) and look.is_explained:
+            return f"{progress_detail(canary)}: {look.detail}"
         if canary.result is not None:
             return canary.result.message
         if canary.mode is not CanaryMode.AUTOMATIC:

@@ -21,7 +21,7 @@ from manager.apps.rollout.reporting.failures import failed_state
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
-from manager.apps.services.service_watch import new_watch
+from manager.apps.verdict.verdict import new_watch
 from manager.orchestration.tasks.readiness import Readiness, finished_run, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unreachable
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES

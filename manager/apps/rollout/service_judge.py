@@ -6,12 +6,21 @@ from manager.apps.compose.app_spec import Condition
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.standing import message_of
 from manager.apps.rollout.reporting.update_notices import update_notices
-from manager.apps.rollout.reporting.wording import state_word, task_detail
+from manager.apps.rollout.reporting.wording import state_word
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
-from manager.apps.services.service_watch import Look, cause_of, look_at, new_watch, node_faults
+from manager.apps.services.waiting_notices import waiting_warnings
+from manager.apps.verdict.blame import cause_of, node_faults
+from manager.apps.verdict.verdict import (
+    Failed,
+    ServiceVerdict,
+    Waiting,
+    Working,
+    new_watch,
+    verdict,
+)
 from manager.orchestration.services import one_shots
-from manager.orchestration.tasks.readiness import update_state, waiting_of
+from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.tasks.unrestored import lacks_restored_data
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
@@ -42,6 +51,9 @@ class ServiceJudge:
     def check(self, *, room_is_coming: bool) -> None:
         """Judge the service by its tasks."""
         view, own, alarm = self._view, self._own, self._at.alarm
+        if self._at.rollout.only_starts:
+            self._check_started()
+            return
         if (service := own.service) is None:
             own.fail(Trouble("it was removed during the deploy"))
             return
@@ -62,21 +74,36 @@ class ServiceJudge:
                 own.fail(Trouble("it was changed during the deploy"))
                 return
         owners = filter(None, map(self._others.get, owner_names(own.step.spec)))
-        look = look_at(
-            view,
-            service,
-            watch,
-            alarm,
-            self._at.rollout.timeout,
+        policy = replace(
+            self._at.rollout.policy_of(service),
+            timeout=self._at.rollout.timeout,
             awaits_owner=any(
                 o.phase is Phase.WATCHING and not o.meets(Condition.HEALTHY) for o in owners
             ),
             room_is_coming=room_is_coming,
-            waiting=waiting_of(view, service, lambda: self._may_wait_entirely(service)),
+            may_all_wait=lambda: self._may_wait_entirely(service),
         )
+        look = verdict(view, service, watch, policy, alarm)
         own.timers = replace(own.timers, watch=look.watch)
         self._at.notices.extend(update_notices(view, service, look))
         self._conclude(service, look, harm)
+
+    def _check_started(self) -> None:
+        """Judge a service of which the rollout has written no spec. Its advice is a notice."""
+        view, own, at = self._view, self._own, self._at
+        if (service := own.service) is None:
+            own.show("Removed", phase=Phase.SUCCEEDED)
+            return
+        look = verdict(view, service, own.timers.watch, at.rollout.policy_of(service), at.alarm)
+        own.timers = replace(own.timers, watch=look.watch)
+        if isinstance(look, Failed):
+            own.fail(look.trouble)
+            return
+        self._show(service, look)
+        if isinstance(look, Working):
+            at.notices.extend(waiting_warnings(view, service, look.tasks.waiting))
+        elif look.advice:
+            at.notices.append(look.advice)
 
     def _may_wait_entirely(self, service: Service) -> bool:
         """Whether the rollout can succeed although no task of this service has a node.
@@ -97,39 +124,41 @@ class ServiceJudge:
             )
         )
 
-    def _conclude(self, service: Service, look: Look, harm: str) -> None:
+    def _conclude(self, service: Service, look: ServiceVerdict, harm: str) -> None:
         own = self._own
         if (cause := own.timers.rolls_back_for) is not None:
             own.show("Rolling back", cause.message)
-            if look.is_settled and cause.message == own.timers.undone_for:
+            if isinstance(look, Working) and cause.message == own.timers.undone_for:
                 own.skip(cause.message, "Rolled back")
-            elif look.is_settled or look.watch.trouble is not None:
+            elif not isinstance(look, Waiting):
                 own.fail(cause)
         elif harm and fallback_spec(self._view, service) is not None:
             own.write(Effect.ROLL_BACK)
         elif harm and service.previous_spec is not None:
             own.fail(Trouble(harm))
-        elif look.watch.trouble is None:
-            self._go_on(service, look)
+        elif not isinstance(look, Failed):
+            own.tasks = look.tasks
+            is_marked = update_state(service) is UpdateState.ROLLBACK_COMPLETED
+            if isinstance(look, Waiting) or not is_marked or own.write(Effect.CLEAR_ROLLBACK):
+                self._show(service, look)
+                self._note_node_faults(look)
         elif _may_roll_back(self._view, service):
             own.write(Effect.ROLL_BACK)
         else:
-            own.fail(look.watch.trouble)
+            own.fail(look.trouble)
 
-    def _go_on(self, service: Service, look: Look) -> None:
+    def _show(self, service: Service, look: Working | Waiting) -> None:
         own = self._own
         own.tasks = look.tasks
-        is_marked = update_state(service) is UpdateState.ROLLBACK_COMPLETED
-        if look.is_settled and is_marked and not own.write(Effect.CLEAR_ROLLBACK):
-            return
-        word = state_word(self._view, own.step, service, look)
-        own.show(word, task_detail(look.tasks, service))
-        if look.is_settled:
-            own.state = replace(own.state, phase=Phase.SUCCEEDED)
+        phase = Phase.SUCCEEDED if isinstance(look, Working) else Phase.WATCHING
+        own.show(state_word(self._view, own.step, service, look), look.detail, phase)
+
+    def _note_node_faults(self, look: Working | Waiting) -> None:
+        if isinstance(look, Working):
             self._at.notices.extend(
-                f"node {node} could not start a task of {own.name}, so the task was"
+                f"node {node} could not start a task of {self._own.name}, so the task was"
                 f" replaced: {error}"
-                for node, error in node_faults(self._view, look).items()
+                for node, error in node_faults(self._view, look.tasks, look.watch).items()
             )
 
     def _harm(self) -> str:

@@ -1,6 +1,6 @@
 """The inputs and outputs of a rollout's `step`. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from enum import Enum, auto
 from typing import NamedTuple
@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from manager.apps.plan.steps import ServiceStep
+from manager.apps.verdict.policy import DEPLOY, Policy
 from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Service
@@ -21,7 +22,9 @@ class Rollout(Struct, frozen=True, kw_only=True):
     Attributes:
         steps: by the services' full names, dependencies first.
         groups: the members of each cluster that the app has afterwards.
-        stored: None for `shoal app start` and `restart`, which run within their request.
+        stored: None for a start, a restart, a restore or a recovery, which keep no record.
+        policy_of: how to judge a service.
+        only_starts: it rolls nothing back, and leaves a service to whoever changes it.
     """
 
     steps: Mapping[str, ServiceStep]
@@ -29,6 +32,8 @@ class Rollout(Struct, frozen=True, kw_only=True):
     timeout: timedelta
     began_at: datetime
     stored: AppRollout | None = None
+    policy_of: Callable[[Service], Policy] = lambda _: DEPLOY
+    only_starts: bool = False
 
 
 class States(Struct, frozen=True, kw_only=True):
@@ -39,6 +44,12 @@ class States(Struct, frozen=True, kw_only=True):
     notices: tuple[str, ...] = ()
     is_held: bool = False
     is_done: bool = False
+
+
+def first_states(app: str, rollout: Rollout) -> States:
+    """Return the states in which a rollout without a record begins."""
+    timers = RolloutTimers(id=RolloutTimers.id_for(app))
+    return States(services=dict.fromkeys(rollout.steps, StepState()), timers=timers)
 
 
 class Effect(Enum):

@@ -13,7 +13,7 @@ from manager.apps.rollout.at_once import replaced_at_once
 from manager.apps.rollout.logins import open_logins
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.states import Rollout, States
-from manager.apps.services.service_watch import blaming
+from manager.apps.verdict.blame import blaming
 from manager.operations.credentials import seal_registry_auth
 from manager.state.view import View
 from manager.store.encryption import Sealer

@@ -18,6 +18,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import claim_of, shared_plugins
 from manager.state.keyed_changes import delete, insert, put
+from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.view import View, adopted_volumes, is_stopped
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary
@@ -266,10 +267,12 @@ def _forget_review_branches(view: View) -> Iterator[Change]:
 def _is_held(view: View, service: Service) -> bool:
     """Whether it would start before its images and databases, and all on the first host.
 
-    A service with volumes waits for them anyway, and the ingress needs neither.
+    A service with volumes waits for them anyway, but not for its dependencies. The ingress
+    needs neither.
     """
     spec = service.spec
-    if _awaits_volume(view, service) or job_schedule(spec):
+    has_dependencies = stored_dependencies(view, app_of(spec.labels)).get(spec.name)
+    if (_awaits_volume(view, service) and not has_dependencies) or job_schedule(spec):
         return False
     if is_job(spec) and not is_global(spec):
         return any(

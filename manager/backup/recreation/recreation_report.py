@@ -1,9 +1,10 @@
 """Says what runs in a recreated cluster, and what the user has yet to do. Pure."""
 
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator, Mapping
 from ipaddress import ip_address
 from shlex import join
 
+from manager.apps.verdict.verdict import Failed, ServiceVerdict, Waiting, Working
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.recreation.node_copies import global_users, lacking_volumes, left_over
 from manager.backup.recreation.old_nodes import is_old
@@ -12,7 +13,7 @@ from manager.backup.recreation.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import all_volumes, written_host_paths
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.orchestration.tasks.readiness import CRASHES, NO_NODE, readiness_of, trouble_of
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
@@ -32,7 +33,6 @@ from shoal.model.objects import Service, Task
 from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
 from shoal.model.services.constraints import matches, parse_all
-from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.locations import VolumeClaim
 
@@ -40,9 +40,17 @@ _NAMED = 10
 
 
 def recreation_status(
-    view: View, cluster: str, record: Recreation, absent: Container[str]
+    view: View,
+    cluster: str,
+    record: Recreation,
+    absent: Container[str],
+    judge: Callable[[Service], ServiceVerdict],
+    waiting: Mapping[str, str],
 ) -> RecreationStatus:
-    """`absent` has the digests of the needed images that no node has."""
+    """`absent` has the digests of the needed images that no node has.
+
+    `waiting` has what each held service waits for, if its app is being started.
+    """
     images = [image for image in needed_images(view) if image.digest in absent]
     stored, failure = stored_digests(view), view.keyed(ImageRestoreFailure, SCHEDULED)
     coming = {image.owner for image in images if image.digest in stored}
@@ -58,7 +66,8 @@ def recreation_status(
         awaited_images=tuple(sorted(coming.difference(failure.apps if failure else ()))),
         awaited_data=tuple(sorted({v.app for v in awaited_volumes(view)} | restoring)),
         to_replicate=tuple(plain if replicates else ()),
-        services=tuple(_services(view, record, gone)),
+        services=tuple(_services(view, record, judge, waiting)),
+        is_judged=True,
         obstacles=tuple(_obstacles(view, record, gone)),
         remarks=(
             *_about_deploys(view, record),
@@ -76,39 +85,37 @@ def _images_of_idle_services(view: View) -> set[str]:
 
 
 def _services(
-    view: View, record: Recreation, without_image: Container[str]
+    view: View,
+    record: Recreation,
+    judge: Callable[[Service], ServiceVerdict],
+    waiting: Mapping[str, str],
 ) -> Iterator[RecreatedService]:
     for service in sorted(view.services(), key=lambda each: each.spec.name):
         spec, app = service.spec, app_of(service.spec.labels)
+        if spec.name in waiting and service.id in record.held:
+            yield RecreatedService(
+                name=spec.name, app=app, is_held=True, reason=waiting[spec.name]
+            )
+            continue
         if is_temporary(spec.labels) or job_schedule(spec) or is_stopped(view, service):
             continue
         if is_review_app(view, app):
             continue
-        tasks = readiness_of(view, service)
-        blocked, reason = tasks.blocked, ""
-        crashed = [task for task in tasks.crashed if task.created_at >= record.created_at]
-        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(crashed) >= CRASHES
-        if tasks.is_ready:
-            is_stuck = False
-        elif unmet := _unmet_constraint(view, service):
-            is_stuck, reason = True, unmet
-        elif tasks.lacks_nodes:
-            reason = NO_NODE
-        elif blocked is not None and blocked.status.state <= TaskState.PENDING:
-            reason = blocked.status.err
-            is_stuck |= parse_cause(reason).kind not in (Why.VOLUME_HELD, Why.WAITS_FOR_TASK)
-            reason = _lacked_data(view, blocked) or reason
-        elif witnesses := tasks.given_up or crashed or tasks.retried or tasks.coming:
-            reason = trouble_of(witnesses[-1])
-            is_stuck |= (app or spec.name) in without_image
+        found = judge(service)
         yield RecreatedService(
             name=spec.name,
             app=app,
-            is_ready=tasks.is_ready,
-            is_stuck=is_stuck,
-            has_crashed=bool(crashed),
-            reason=reason,
+            is_ready=isinstance(found, Working),
+            is_stuck=isinstance(found, Failed),
+            reason="" if isinstance(found, Working) else _reason(view, service, found),
         )
+
+
+def _reason(view: View, service: Service, found: Waiting | Failed) -> str:
+    """Prefer a remedy for what the old cluster had, and the new one lacks."""
+    blocked = found.tasks.blocked
+    lacked = _unmet_constraint(view, service) or (blocked and _lacked_data(view, blocked))
+    return lacked or (found.trouble.message if isinstance(found, Failed) else found.detail)
 
 
 def _lacked_data(view: View, task: Task) -> str:

@@ -32,6 +32,7 @@ from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
+from shoal.model.objects import Service
 
 
 def record_in(view: View) -> Recreation:
@@ -51,22 +52,26 @@ def giving_labels(view: View, record: Recreation, now: datetime) -> Iterator[Cha
     yield Update(replace(record, labels=left, updated_at=now))
 
 
-def starting(
-    view: View, record: Recreation, except_apps: Sequence[str], now: datetime
-) -> Iterator[Change]:
-    """Start the held services. One that a user has changed since is left as it is."""
-    held = {}
+def startable(view: View, record: Recreation, except_apps: Sequence[str]) -> list[Service]:
+    """Return the held services, except those of these apps and global ones that lack data."""
     lacking = {*lacking_volumes(view), *(v.volume for v in awaited_volumes(view))}
     waiting = {service.id for volume in lacking for service in global_users(view, volume)}
-    for service in view.services():
-        if (version := record.held.get(service.id)) is None:
-            continue
-        stop = view.keyed(ServiceStop, service.id)
-        if (
-            app_of(service.spec.labels) or service.spec.name
-        ) in except_apps or service.id in waiting:
-            held[service.id] = version
-        elif stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
+    return [
+        service
+        for service in view.services()
+        if service.id in record.held and service.id not in waiting
+        if (app_of(service.spec.labels) or service.spec.name) not in except_apps
+    ]
+
+
+def starting(
+    view: View, record: Recreation, services: Sequence[Service], now: datetime
+) -> Iterator[Change]:
+    """Start these held services. One that a user has changed since is left as it is."""
+    held = {s.id: record.held[s.id] for s in view.services() if s.id in record.held}
+    for service in services:
+        stop, version = view.keyed(ServiceStop, service.id), held.pop(service.id)
+        if stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
             yield Delete(stop)
             yield Update(replace(service, update_status=None, updated_at=now))
     if held != record.held:

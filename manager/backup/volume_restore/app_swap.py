@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.apps.history.version_backups import keeping
 from manager.apps.intents.selection import dependencies
 from manager.apps.rollout.service_stops import has_stopped, stopping
+from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import JobTools
 from manager.operations.wait_until import wait_until
@@ -92,6 +93,11 @@ class AppSwap:
 
         limits = (stop_limit(view, task.service_spec) for task in left())
         seconds = (max(limits, default=timedelta()) + _PATIENCE).total_seconds()
+        if not await wait_until(view, lambda: not left(), QUIET.total_seconds()):
+            wait = wait_for_stop(view, left())
+            await self.show(
+                ". ".join(filter(None, (f"Stopping the services: {wait.reason}", wait.advice)))
+            )
         await wait_until(view, lambda: not left(), seconds)
         if late := left():
             raise Unavailable(f"task {late[0].name} did not stop within {seconds:.0f} s")

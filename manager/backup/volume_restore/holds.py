@@ -1,14 +1,17 @@
 """Keeps the services of a restore stopped, and then moves them to the restored volumes."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.backup.volume_restore.restore_plan import is_recreated
 from manager.backup.volumes.job_tools import JobTools
+from manager.backup.volumes.volume_users import services_using
 from manager.operations.wait_until import wait_until
+from manager.orchestration.tasks.slots import stopping
 from manager.state.keyed_changes import insert
 from manager.volumes import moves as volume_moves
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
@@ -78,12 +81,22 @@ class RestoreHolds:
             await self._tools.commit.write_decided("hold renewed", decide)
             await asyncio.sleep(_RENEW_EVERY.total_seconds())
 
-    async def wait_until_stopped(self) -> None:
+    async def wait_until_stopped(self, show: Callable[[str], Awaitable[None]]) -> None:
+        """Wait for the volumes' tasks, and `show` what keeps them if that takes a while."""
+
+        def have_stopped() -> bool:
+            return all(hold.stopped for hold in self._stored())
+
         times = (volume_moves.status_of(self._view, h).stop_seconds for h in self._stored())
         seconds = max(times, default=0) + _PATIENCE.total_seconds()
-        if not await wait_until(
-            self._view, lambda: all(hold.stopped for hold in self._stored()), seconds
-        ):
+        if not await wait_until(self._view, have_stopped, QUIET.total_seconds()):
+            volumes = (name for hold, _ in self._wanted.values() for name in hold.volumes)
+            users = (user for name in volumes for user in services_using(self._view, name))
+            tasks = (task for user in users for task in self._view.tasks_of_service(user.id))
+            reason, advice = wait_for_stop(self._view, filter(stopping, tasks))
+            for text in filter(None, (reason and f"Still stopping: {reason}", advice)):
+                await show(text)
+        if not await wait_until(self._view, have_stopped, seconds):
             raise Unavailable(f"the volumes' tasks did not stop within {seconds:.0f} s")
         self.check()
 

@@ -19,13 +19,14 @@ from manager.backup.volume_restore.app_swap import AppSwap
 from manager.backup.volume_restore.cautions import cautions
 from manager.backup.volume_restore.data_check import DataCheck, StagedFiles
 from manager.backup.volume_restore.failures import awaiting, cancelling, ending
+from manager.backup.volume_restore.held_back import holding_back, releasing
 from manager.backup.volume_restore.holds import RestoreHolds
 from manager.backup.volume_restore.replication import asks_for_copies, is_labelled, replicate
 from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
 from manager.backup.volume_restore.restore_requests import check_of
+from manager.backup.volume_restore.restore_start import RestoreStart
 from manager.backup.volume_restore.rights import check_unprivileged
 from manager.backup.volume_restore.switch_job import Switches
-from manager.backup.volume_restore.verdict import RestoreVerdict
 from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
@@ -100,12 +101,14 @@ class RestoreJob:
 
     def _ending(self, error: str) -> Iterator[Change]:
         """A rollback reports its own failure: a plain restore would not be the way to retry."""
+        view, now = self._view, self._tools.clock.now()
+        yield from releasing(view, check_of(view, self._restore), now)
         if self._swap is not None:
             yield from self._swap.ending(error if self._restore.pending else "")
         if self._swap is not None and self._restore.pending:
             yield from cancelling(self._view, self._restore)
         else:
-            yield from ending(self._view, self._restore, error, self._tools.clock.now())
+            yield from ending(view, self._restore, error, now)
 
     async def _write(
         self, others: Callable[[], Iterator[Change]] = lambda: iter(()), /, **fields: object
@@ -205,7 +208,7 @@ class RestoreJob:
             if names := self._services(volumes):
                 await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
             await holds.acquire()
-            await holds.wait_until_stopped()
+            await holds.wait_until_stopped(self._step)
             replaced = await self._save_present_data(volumes)
             await self._switches.stage(stack)
             await self._check_still_wanted(volumes)
@@ -225,6 +228,8 @@ class RestoreJob:
             await self._wait_for_reports(
                 [v for v in new if not primary_of(self._view, v.volume)]
             )
+            if self._restore.pending == [*volumes]:
+                await self._write(self._holding_back)
             done = (
                 replace(v, is_done=True) if v in volumes else v for v in self._restore.volumes
             )
@@ -235,6 +240,10 @@ class RestoreJob:
                 volumes=tuple(done),
                 has_begun_swapping=False,
             )
+
+    def _holding_back(self) -> Iterator[Change]:
+        view, restore, now = self._view, self._restore, self._tools.clock.now()
+        return iter(holding_back(view, restore, check_of(view, restore), now))
 
     def _services(self, volumes: Sequence[RestoredVolume]) -> list[str]:
         users = (services_using(self._view, volume.volume) for volume in volumes)
@@ -406,7 +415,7 @@ class RestoreJob:
         elif not self._view.services_of_app(self._restore.app):
             await self._wait_for_reports(self._restore.volumes)
         try:
-            await RestoreVerdict(self._tools, self._restore, self._step, self._warn).run()
+            await RestoreStart(self._tools, self._restore, self._step, self._warn).run()
         except FailedPrecondition as error:
             if self._swap is not None:  # another app's service must not keep this one stopped
                 await self._swap.warn((str(error),))

@@ -6,6 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backup.volume_restore.failures import cancelling, requesting
+from manager.backup.volume_restore.held_back import releasing
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.backup.volumes.volume_users import services_using
@@ -152,7 +153,8 @@ def _cancel(view: View, restore: AppRestore, now: datetime) -> Group:
     holds = filter(
         None, (view.keyed(VolumeHold, name) for name in holds_of(restore, restore.volumes))
     )
-    changes = (Update(ended), *map(Delete, holds), *cancelling(view, restore))
+    starts = releasing(view, check_of(view, restore), now)
+    changes = (Update(ended), *map(Delete, holds), *cancelling(view, restore), *starts)
     return Group(changes, "restore cancelled")
 
 

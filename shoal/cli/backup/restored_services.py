@@ -9,6 +9,7 @@ from shoal.cli.apps.report import print_failure
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
+from shoal.cli.client.waiting import APP_QUIET_SECONDS, Reminder
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.api.routes.shoal_routes import SERVICE_VERIFY
 from shoal.model.errors import FailedPrecondition, Unavailable
@@ -21,7 +22,7 @@ async def judge_services(client: Client, services: Iterable[str]) -> None:
         "The volume is restored, and its services keep starting: see `shoal status`."
     )
     for service in services:
-        verdict = await follower.repeat(partial(_verdict, client, service, follower))
+        verdict = await follower.repeat(partial(_verdict, client, service))
         for failure in verdict.failures:
             await print_failure(client, failure, verdict)
         if not verdict.succeeded:
@@ -30,8 +31,9 @@ async def judge_services(client: Client, services: Iterable[str]) -> None:
             )
 
 
-async def _verdict(client: Client, service: str, follower: Follower) -> Verdict:
-    path = SERVICE_VERIFY.path(id=service)
+async def _verdict(client: Client, service: str) -> Verdict:
+    path, detail = SERVICE_VERIFY.path(id=service), ""
+    reminder = Reminder(APP_QUIET_SECONDS)
     async with (
         client.stream("POST", path, query={"restored": "1"}) as chunks,
         aclosing(json_lines(chunks, DeployEvent)) as events,
@@ -41,5 +43,7 @@ async def _verdict(client: Client, service: str, follower: Follower) -> Verdict:
                 return event.verdict
             if event.notice:
                 say(event.notice)
-            follower.remind("Still waiting for the volume's services")
+            if event.progress is not None and not event.progress.done:
+                detail = f": {event.progress.name} has {event.progress.detail}"
+            reminder.say_if_due(f"Still waiting for the volume's services{detail}")
     raise Unavailable("the connection to the manager was lost")

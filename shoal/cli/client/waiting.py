@@ -10,16 +10,18 @@ from shoal.common.error_text import printable
 from shoal.model.errors import Unavailable
 
 _QUIET_SECONDS, _LONGEST_QUIET_SECONDS = 20.0, 300.0
+APP_QUIET_SECONDS = 7.0
+"""A command that waits for an app names what it waits for within 10 seconds."""
 
 
 class Reminder:
-    """Says what a command waits for: after 20 seconds, and then ever more rarely.
+    """Says what a command waits for: after `quiet` seconds, and then ever more rarely.
 
     Each text begins like "Still waiting".
     """
 
-    def __init__(self) -> None:
-        self._quiet = _QUIET_SECONDS
+    def __init__(self, quiet: float = _QUIET_SECONDS) -> None:
+        self._quiet = quiet
         self.due_at = monotonic() + self._quiet
 
     def say_if_due(self, text: str) -> None:

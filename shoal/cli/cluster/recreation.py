@@ -45,6 +45,7 @@ _STATUS = "shoal status"
 _APPS_AT_ONCE = 4
 _HEAD_START_SECONDS = 5.0
 """How long services with volumes start alone. They may need the app's others to get ready."""
+# COMPAT(peer 0.6): A manager before 0.7 has no verdicts, so the command needs these times.
 _STEADY_SECONDS = 1.0
 """How long all services must be ready: one may exit right after its start."""
 _STUCK_SECONDS = 10.0
@@ -77,14 +78,16 @@ class RecreatedApps:
         self._held = {*waiting, *self._without_definition}
         await self._start()
         async with asyncio.TaskGroup() as group:
-            while waiting:  # the leader fetches the images by itself, and reports a failure
+            tasks: list[asyncio.Task[None]] = []
+            # The leader fetches the images by itself, and reports a failure.
+            while waiting or not all(task.done() for task in tasks):
                 for app in sorted(waiting):
                     if app in status.awaited_images:
                         self._show(app, "Fetching", "its images")
                         continue
                     waiting.remove(app)
                     work = self._restore(app) if app in with_data else self._start(app)
-                    group.create_task(work, name=app)
+                    tasks.append(group.create_task(work, name=app))
                 status = await self._status(follower)
         for volume in (await self._status(Follower(_STATUS))).to_replicate:
             await self._replicate(volume)
@@ -128,7 +131,7 @@ class RecreatedApps:
     async def _start(self, *apps: str) -> None:
         """Start these apps' stopped services, and those of all that wait for nothing."""
         self._held.difference_update(apps)
-        request = StartRequest(except_apps=tuple(self._held))
+        request = StartRequest(except_apps=tuple(self._held), in_order=True)
         await self._post(shoal_routes.RECREATION_START.path(), request)
 
     async def _post(self, path: str, body: object) -> None:
@@ -137,6 +140,10 @@ class RecreatedApps:
     async def _status(self, follower: Follower) -> RecreationStatus:
         if (status := await follower.poll(read_status, self._client)) is None:
             raise Internal(f"{self._client.url} does not know the backup that it was made from")
+        if held := [service for service in status.services if service.is_held]:
+            await self._start()
+        for app in sorted({service.app for service in held}.difference(status.awaited_data)):
+            self._show(app, "Starting", _awaited(status, app))
         return status
 
     def _show(self, app: str, state: str, detail: str = "", **outcome: bool) -> None:
@@ -196,7 +203,9 @@ class RecreatedApps:
             late = [service for service in status.services if not service.is_ready]
             if (ready := {s.name for s in status.services if s.is_ready}) - were_ready:
                 were_ready, progress_at = were_ready | ready, now
-            if late:
+            if status.is_judged:
+                is_over = all(service.is_stuck for service in late)
+            elif late:
                 patience = _STUCK_SECONDS if all(s.is_stuck for s in late) else _START_SECONDS
                 late_at, is_over = now, now - progress_at >= patience
             else:
@@ -206,8 +215,10 @@ class RecreatedApps:
                 own = ", ".join(s.name for s in late if app == (s.app or s.name))
                 if not own:
                     self._show(app, "Running", done=True)
+                elif is_over:
+                    self._show(app, "Error", own, failed=True)
                 else:
-                    self._show(app, "Error" if is_over else "Starting", own, failed=is_over)
+                    self._show(app, "Starting", _awaited(status, app))
             if is_over:
                 return status
 
@@ -273,6 +284,13 @@ class RecreatedApps:
         else:
             why = "It has not taken over, because not all apps run. " if takes_over else ""
             print(f"{why}Once the old cluster is gone for good, run `{TAKE_OVER_COMMAND}`.")
+
+
+def _awaited(status: RecreationStatus, app: str) -> str:
+    """Say what the app waits for: a service that has been started, if there is one."""
+    late = (s for s in status.services if not s.is_ready and app == (s.app or s.name))
+    first = min(late, key=lambda service: (service.is_held, service.is_stuck))
+    return f"{first.name}: {first.reason}" if first.reason else first.name
 
 
 def _apps_of(status: RecreationStatus) -> set[str]:

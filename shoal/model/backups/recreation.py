@@ -118,9 +118,14 @@ class LostDataRestore(FullJSON, frozen=True, kw_only=True):
 
 
 class StartRequest(FullJSON, frozen=True, kw_only=True):
-    """Start the held services, except those of the apps that still get images or data."""
+    """Start the held services, except those of the apps that still get images or data.
+
+    With `in_order`, a service waits for its dependencies. Repeat the request while the status
+    has a service that `is_held`.
+    """
 
     except_apps: tuple[str, ...] = ()
+    in_order: bool = False
 
 
 class LaterApps(FullJSON, frozen=True, kw_only=True):
@@ -139,12 +144,20 @@ class LaterDefinition(FullJSON, frozen=True, kw_only=True):
 
 
 class RecreatedService(FullJSON, frozen=True, kw_only=True):
-    """A service that should run. `is_stuck`: waiting is unlikely to make it ready."""
+    """A service that should run.
+
+    Attributes:
+        is_ready: its verdict is that it works; with `is_stuck`, that it has failed.
+        is_held: it starts once its dependencies are ready.
+        reason: what it waits for, or why it has failed.
+    """
 
     name: str
     app: str = ""
     is_ready: bool = False
     is_stuck: bool = False
+    is_held: bool = False
+    # COMPAT(peer 0.6): Set only by managers before 0.7, whose status is not `is_judged`.
     has_crashed: bool = False
     reason: str = ""
 
@@ -156,6 +169,7 @@ class RecreationStatus(FullJSON, frozen=True, kw_only=True):
         awaited_images: the apps whose images are still to be fetched from the backups.
         awaited_data: the apps that have a volume on an old node, or a running restore.
         to_replicate: restored volumes that had two copies, and can get their second one now.
+        is_judged: `services` has verdicts, which include the monitor period and all timeouts.
         obstacles: sentences about what keeps apps from running with their data.
         remarks: sentences about what else the user has to do or know.
     """
@@ -166,5 +180,6 @@ class RecreationStatus(FullJSON, frozen=True, kw_only=True):
     awaited_data: tuple[str, ...] = ()
     to_replicate: tuple[str, ...] = ()
     services: tuple[RecreatedService, ...] = ()
+    is_judged: bool = False
     obstacles: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()

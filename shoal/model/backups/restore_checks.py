@@ -20,6 +20,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
         servers: the services that ran before the restore, or before the failed ones that it
             follows. An exit with 0 is their failure too. Empty once the restore has succeeded.
         started: the services that the restore has restarted, which a new leader only judges.
+        held_back: the services that it has stopped until their dependencies have started.
         failures: the services that do not work on the restored data.
         failed_on: by volume, the full names of its services that failed after this or an
             earlier restore, and that no backup has found working since.
@@ -32,5 +33,6 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     initiators: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()
     started: tuple[str, ...] = ()
+    held_back: tuple[str, ...] = ()
     failures: tuple[ServiceFailure, ...] = ()
     failed_on: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

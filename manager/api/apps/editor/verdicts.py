@@ -14,18 +14,14 @@ from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.wording import failure_of
 from manager.apps.rollout.response_check import silent_services
-from manager.apps.rollout.slow_starts import SlowStartWatch
-from manager.apps.services.alarm import Alarm
-from manager.apps.services.service_watch import (
-    blaming,
-    cause_of,
-    look_at,
-    new_watch,
-    without_paused_update,
-)
+from manager.apps.rollout.slow_starts import overdue_failures
 from manager.apps.services.waiting_notices import waiting_warnings
+from manager.apps.verdict.blame import cause_of
+from manager.apps.verdict.policy import VERIFY, VOLUME_RESTORE, Policy
+from manager.apps.verdict.verdict import Failed, Working, new_watch
+from manager.apps.verdict.watcher import Watcher
 from manager.operations.lookup import find_service
-from manager.orchestration.tasks.readiness import readiness_of, update_state, waiting_of
+from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
@@ -35,6 +31,7 @@ from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.deploys import AppStatus, Progress, ServiceFailure, Verdict
 from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.ingress.api import IngressSpec
@@ -107,7 +104,7 @@ class VerdictHandlers:
 
     async def _check_service(self, service: Service, timeout: int, display: Display) -> Verdict:
         name = service.spec.name
-        trouble = await self._await_rollout(service, timeout, display)
+        trouble = await self._await_rollout(service, VERIFY, timeout, display)
         verdict = self._verdict_of(find_service(self._view, service.id))
         if trouble:
             display.update(Progress(kind="service", name=name, state="Error", failed=True))
@@ -129,7 +126,7 @@ class VerdictHandlers:
     ) -> Verdict:
         """Judge a service whose volume was replaced, and leave the ingress as it is."""
         name = service.spec.name
-        if trouble := await self._await_rollout(service, timeout, display, has_new_data=True):
+        if trouble := await self._await_rollout(service, VOLUME_RESTORE, timeout, display):
             failures = [failure_of(name, trouble, "")]
         else:
             failures = await silent_services(self._backend.operations, (service,))
@@ -141,12 +138,12 @@ class VerdictHandlers:
         )
 
     async def _await_rollout(
-        self, wanted: Service, timeout: int, display: Display, *, has_new_data: bool = False
+        self, wanted: Service, policy: Policy, timeout: int, display: Display
     ) -> Trouble | None:
         """Wait for the rollout of this spec; return why it failed, if it has."""
-        view, clock = self._view, self._backend.clock
-        watch, limit = new_watch(view, wanted, clock.now()), timedelta(seconds=timeout)
-        slow_starts = SlowStartWatch(view)
+        view, clock, name = self._view, self._backend.clock, wanted.spec.name
+        watcher = Watcher(view, replace(policy, timeout=timedelta(seconds=timeout)))
+        watch = new_watch(view, wanted, clock.now())
         with view.woken_by(Service, Task) as changed:
             while True:
                 changed.clear()
@@ -157,27 +154,26 @@ class VerdictHandlers:
                     return Trouble(
                         f"{cause_of(view, service, watch).message}; it was rolled back"
                     )
-                service = without_paused_update(service) if has_new_data else service
-                alarm = Alarm(view, clock.now())
-                waiting = waiting_of(view, service)
-                watch, tasks, is_settled = look_at(
-                    view, service, watch, alarm, limit, waiting=waiting
-                )
-                if has_new_data and tasks.completed:
-                    return blaming(view, tasks.completed[0], "exited with status 0")
-                if is_settled:
-                    for notice in warning_notices(waiting_warnings(view, service, waiting)):
+                look = watcher.look(service, clock.now())
+                if isinstance(look, Working):
+                    warnings = waiting_warnings(view, service, look.tasks.waiting)
+                    for notice in warning_notices(warnings):
                         display.note(notice)
                     return None
-                if watch.trouble is not None:
-                    return watch.trouble
-                if overdue := slow_starts.overdue(service, timeout, alarm.now):
-                    return Trouble(f"{overdue.message}. {overdue.outcome}")
-                count = f"{tasks.ready}/{tasks.replicas}"
-                display.update(
-                    Progress(
-                        kind="service", name=wanted.spec.name, state="Updating", detail=count
+                for overdue in overdue_failures(view, [look], clock.now()):
+                    whose = (
+                        ""
+                        if overdue.service == short_name(service.spec)
+                        else f"{overdue.service} is "
                     )
+                    return Trouble(f"{whose}{overdue.message}. {overdue.outcome}")
+                if isinstance(look, Failed):
+                    return look.trouble
+                watch = look.watch
+                display.update(
+                    Progress(kind="service", name=name, state="Updating", detail=look.detail)
                 )
+                for advice in watcher.new_advice():
+                    display.note(advice)
                 await asyncio.sleep(_REST_SECONDS)
                 await wait_for_event(changed, _LOOK_SECONDS)

@@ -19,13 +19,15 @@ from manager.apps.api_views.canaries import uncounted_nodes, watched_of
 from manager.apps.rollout.canary.room import is_in_the_way
 from manager.apps.rollout.canary.task_output import failed_task
 from manager.apps.services.alarm import Alarm
-from manager.apps.services.service_watch import (
-    Look,
+from manager.apps.verdict.policy import CANARY
+from manager.apps.verdict.verdict import (
+    Failed,
+    ServiceVerdict,
+    Working,
     awaits_candidate,
-    blaming,
     lacks_room,
-    look_at,
     new_watch,
+    verdict,
 )
 from manager.operations.operations import Operations
 from manager.orchestration.canary_analysis.readings import ProbeRound, Reading
@@ -40,18 +42,15 @@ from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.canary_ends import in_phase
 from manager.state.serving import is_wanted_and_running
-from manager.state.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import Judged
 from shoal.model.changes import Group, Update
-from shoal.model.defaults import update_rule
 from shoal.model.errors import Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, Trouble, Watch
-from shoal.model.states import FailureAction
 from shoal.model.traffic import Traffic, Watched
 
 _log = structlog.get_logger(__name__)
@@ -140,8 +139,8 @@ class _CanaryRun:
             return _STARTING_SECONDS
         elif traffic is None and not canary.awaits_routes:
             return _UNJUDGED_SECONDS
-        elif trouble := _crash(self._view, self._look(canary, candidate), candidate):
-            await self._fail(canary, trouble)
+        elif isinstance(look := self._look(canary, candidate), Failed):
+            await self._fail(canary, look.trouble)
         elif traffic is not None:
             await self._judge(canary, service, candidate, traffic)
             if self._notes.rounds and not self._probes:  # the judge counts from their answers
@@ -172,20 +171,24 @@ class _CanaryRun:
             why = f"there is no room for one more task ({task.status.err})"
             await self._write(in_phase(canary, CanaryPhase.SKIPPED, now, why))
 
-    def _look(self, canary: Canary, candidate: Service) -> Look:
+    def _look(self, canary: Canary, candidate: Service) -> ServiceVerdict:
+        """Once the candidate has served, only an exit fails it, and no timeout."""
         view, now = self._view, self._tools.clock.now()
         rollout = view.keyed(AppRollout, canary.app)
         timeout = timedelta(seconds=rollout.timeout if rollout is not None else 0)
         watch = self._watch or new_watch(view, candidate, now, before=0)
-        look = look_at(view, candidate, watch, Alarm(view, now), timeout)
+        policy = replace(
+            CANARY, timeout=timeout, times_out=canary.phase is CanaryPhase.STARTING
+        )
+        look = verdict(view, candidate, watch, policy, Alarm(view, now))
         self._watch = look.watch
         return look
 
     async def _await_candidate(self, canary: Canary, candidate: Service) -> None:
         look, now = self._look(canary, candidate), self._tools.clock.now()
-        if trouble := _crash(self._view, look, candidate) or look.watch.trouble:
-            await self._fail(canary, trouble)
-        elif look.tasks.is_ready:
+        if isinstance(look, Failed):
+            await self._fail(canary, look.trouble)
+        elif isinstance(look, Working):
             share = 0 if canary.mode is CanaryMode.PREVIEW else first_share(canary.settings)
             serving = in_phase(canary, CanaryPhase.SERVING, now)
             deadline = now + timedelta(seconds=_LEADERS * longest(canary.settings))
@@ -198,7 +201,7 @@ class _CanaryRun:
         canary, candidate = self._canary(), self._view.service(self._first.candidate)
         if canary is None or candidate is None or not canary.awaits_routes:
             return
-        if not _crash(self._view, self._look(canary, candidate), candidate):  # `step` fails it
+        if not isinstance(self._look(canary, candidate), Failed):  # `step` fails it
             now = self._tools.clock.now()
             await self._write(replace(canary, deadline=None, updated_at=now))
 
@@ -277,15 +280,6 @@ class _CanaryRun:
             ), None
 
         await self._tools.operations.writer.write(decide)
-
-
-def _crash(view: View, look: Look, candidate: Service) -> Trouble | None:
-    """Return the first exit of a task, which also fails an update."""
-    if not look.tasks.crashed:
-        return None
-    if update_rule(candidate.spec).failure_action is FailureAction.CONTINUE:
-        return look.watch.trouble
-    return blaming(view, look.tasks.crashed[0])
 
 
 def _probe_round(statuses: ProbeStatuses) -> ProbeRound:

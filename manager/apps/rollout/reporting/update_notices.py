@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.apps.services.service_watch import Look
 from manager.apps.services.waiting_notices import waiting_warnings
+from manager.apps.verdict.verdict import Failed, ServiceVerdict, Working
 from manager.orchestration.tasks.update_rules import rule_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of, short_name
@@ -14,12 +14,12 @@ from shoal.model.states import UpdateOrder
 from shoal.model.stored_causes import Why, parse_cause
 
 
-def update_notices(view: View, service: Service, look: Look) -> Iterator[str]:
+def update_notices(view: View, service: Service, look: ServiceVerdict) -> Iterator[str]:
     """Yield the notices about a service that a rollout watches."""
     waiting = look.tasks.waiting
-    if look.is_settled:
+    if isinstance(look, Working):
         yield from warning_notices(waiting_warnings(view, service, waiting))
-    if waiting.risks_majority and look.watch.trouble is not None:
+    if waiting.risks_majority and isinstance(look, Failed):
         yield _majority_notice(service)
     if _stops_first_for_room(view, service, look):
         yield (
@@ -28,7 +28,7 @@ def update_notices(view: View, service: Service, look: Look) -> Iterator[str]:
         )
 
 
-def _stops_first_for_room(view: View, service: Service, look: Look) -> bool:
+def _stops_first_for_room(view: View, service: Service, look: ServiceVerdict) -> bool:
     if service.update is None or rule_of(service).order is not UpdateOrder.START_FIRST:
         return False
     if adopted_volumes(view, service) or is_sidecar(service.spec):

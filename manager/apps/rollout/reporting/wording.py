@@ -1,15 +1,13 @@
 """The progress lines and failures of services. Pure."""
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.service_watch import Look
-from manager.orchestration.tasks.readiness import Readiness, trouble_of
+from manager.apps.verdict.verdict import ServiceVerdict, Working
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps.deploys import Progress, ServiceFailure
-from shoal.model.defaults import job_schedule, runs_in_utc
+from shoal.model.defaults import job_schedule
 from shoal.model.objects import Service
 from shoal.model.rollouts import Phase, Trouble
-from shoal.model.states import TaskState
 
 
 def failure_of(name: str, trouble: Trouble, outcome: str) -> ServiceFailure:
@@ -35,9 +33,9 @@ def progress_of(name: str, phase: Phase, state: str, detail: str) -> Progress:
     )
 
 
-def state_word(view: View, step: ServiceStep, service: Service, look: Look) -> str:
+def state_word(view: View, step: ServiceStep, service: Service, look: ServiceVerdict) -> str:
     """Return the word in the progress line of a written service that has not failed."""
-    if not look.is_settled:
+    if not isinstance(look, Working):
         return "Updating" if step.action is Action.UPDATE else "Starting"
     if is_asleep(view, service):
         return "Asleep"
@@ -54,21 +52,3 @@ def state_word(view: View, step: ServiceStep, service: Service, look: Look) -> s
     if look.tasks.running and check is not None and check.test and check.test[0] != "NONE":
         return "Healthy"
     return {Action.KEEP: "Running", Action.UPDATE: "Updated"}.get(step.action, "Started")
-
-
-def task_detail(tasks: Readiness, service: Service) -> str:
-    """Describe a service's tasks for its progress line."""
-    if schedule := job_schedule(service.spec):
-        return f"{schedule} (UTC)" if runs_in_utc(service.spec) else schedule
-    count = f"{tasks.ready}/{tasks.replicas}"
-    if not tasks.coming:
-        return count
-    task = tasks.blocked or tasks.coming[0]
-    for crashed in tasks.crashed:
-        if crashed.id == task.replaces:
-            return f"{count}, restarting: {trouble_of(crashed)}"
-    is_preparing = (
-        task.status.state is TaskState.PREPARING
-    )  # the message has the pull's progress
-    doing = task.status.message if is_preparing else task.status.state.api_name
-    return f"{count}, {task.status.err or doing}"

@@ -2,10 +2,13 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
 from manager.api.backups.recreation import RecreationHandlers
+from manager.apps.verdict.policy import RECOVERY
+from manager.apps.verdict.watcher import Watcher
 from manager.backup.cluster_restore import separation
 from manager.backup.recreation.later_definitions import LaterDefinitions
 from manager.backup.recreation.recreation_report import recreation_status
@@ -82,7 +85,8 @@ class Recreated:
             assert (await self.new.apps.restored()).state == RestoreState.DONE
         await call(self.handlers.start, StartRequest())
         await asyncio.sleep(60)
-        status = recreation_status(self.view, "id", record_in(self.view), ())
+        judge = partial(Watcher(self.view, RECOVERY).look, now=self.new.apps.now())
+        status = recreation_status(self.view, "id", record_in(self.view), (), judge, {})
         assert (status.obstacles, status.awaited_data) == ((), ())
         assert all(service.is_ready for service in status.services)
 

@@ -4,6 +4,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.verdict.policy import RECOVERY
+from manager.apps.verdict.watcher import Watcher
 from manager.backup.cluster_restore import separation
 from manager.backup.cluster_restore.new_source import reading_from
 from manager.backup.recreation.node_copies import with_snapshots
@@ -13,6 +15,7 @@ from manager.backup.recreation.recreation_steps import (
     giving_labels,
     later_apps,
     plan_lost_data,
+    startable,
     starting,
 )
 from manager.backup.volumes.catalog import Saved
@@ -121,7 +124,7 @@ def record(view):
 
 def placed(view, except_apps=()):
     """Start the held services; return those that have a task on a new node."""
-    apply(view, starting(view, record(view), except_apps, NOW))
+    apply(view, starting(view, record(view), startable(view, record(view), except_apps), NOW))
     for _ in range(3):
         lead(view, 3600)
     tasks = (task for task in view.tasks() if task.wanted and not task.ended)
@@ -131,7 +134,15 @@ def placed(view, except_apps=()):
 
 
 def status(view, absent=()):
-    return recreation_status(view, "id", record(view), absent)
+    """Return the status after a minute in which nothing has changed."""
+    watcher = Watcher(view, RECOVERY)
+
+    def judge(service):
+        for seconds in (3600, 3610):
+            watcher.look(service, at(seconds))
+        return watcher.look(service, at(3660))
+
+    return recreation_status(view, "id", record(view), absent, judge, {})
 
 
 def saved(volume="rows", seconds=0, copy="1", **more):
@@ -338,7 +349,7 @@ def test_services_start_after_their_app_has_its_data_unless_a_user_had_stopped_t
     assert placed(view, except_apps=("shop",)) == {"blog"}
     assert placed(view) == {"blog", "web"}
     view.put(replace(stop, id="service-stop/web", updated_at=NOW))
-    apply(view, starting(view, record(view), (), NOW))
+    apply(view, starting(view, record(view), startable(view, record(view), ()), NOW))
     assert is_stopped(view, view.service("web"))
 
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from manager.apps.rollout import slow_starts
+from manager.apps.verdict import verdict as verdicts
 from manager.orchestration.updates.journal_entries import entries_of
 from shoal.model.apps.spec_journal import Outcome
 from shoal.model.objects import TaskStatus
@@ -93,7 +93,7 @@ async def test_new_service_may_exit_for_as_long_as_its_database_imports(shop):
 
 @pytest.mark.parametrize("command", [lambda s: start(s, "web"), lambda s: scale(s, web=2)])
 def test_command_for_a_service_that_awaits_an_import_ends(command, monkeypatch):
-    monkeypatch.setattr(slow_starts, "PATIENCE", timedelta(seconds=45))
+    monkeypatch.setattr(verdicts, "PATIENCE", timedelta(seconds=45))
 
     @checked
     async def run(shop):

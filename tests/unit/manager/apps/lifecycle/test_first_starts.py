@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.image_update import update_intent
-from manager.apps.rollout import slow_starts
+from manager.apps.verdict import verdict as verdicts
 from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
@@ -48,7 +48,7 @@ BROKEN = {"environment": {"BROKEN": "1"}}
 def short_patience(request, monkeypatch):
     """A command polls while it waits, so only the release tier lets it wait 10 minutes."""
     if not request.node.get_closest_marker("release"):
-        monkeypatch.setattr(slow_starts, "PATIENCE", timedelta(seconds=45))
+        monkeypatch.setattr(verdicts, "PATIENCE", timedelta(seconds=45))
 
 
 def with_data(db="db", **services):

@@ -139,7 +139,8 @@ async def test_restore_waits_for_a_slow_start(apps) -> None:
     await backed_up(apps)
     on_old_data(apps, "data", (6 * MINUTE, TaskStatus(state=TaskState.RUNNING)))
     restore = await apps.restore()
-    assert (restore.error, restore.steps[-1]) == ("", "Waiting for shop_data: 0/1, starting")
+    awaited = "Waiting for shop_data: 0/1, starting: waiting for its health check or port"
+    assert (restore.error, restore.steps[-1]) == ("", awaited)
 
 
 @pytest.mark.release

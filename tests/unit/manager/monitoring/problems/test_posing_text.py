@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.apps.services.service_watch import lacks_room
+from manager.apps.verdict.verdict import lacks_room
 from manager.monitoring.problems.causes import cause_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.orchestration.tasks.readiness import trouble_of

@@ -1,0 +1,1 @@
+"""Whether a service works: the one verdict of deploys, starts, restores and recoveries."""

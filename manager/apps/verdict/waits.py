@@ -1,0 +1,111 @@
+"""Says what a service waits for, and what a person can do about it. Pure."""
+
+from collections.abc import Iterable
+from datetime import timedelta
+from shlex import quote
+from typing import NamedTuple
+
+from manager.orchestration.tasks.readiness import Readiness, trouble_of
+from manager.orchestration.tasks.slots import stopping, unreachable
+from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.stop_times import stop_time
+from manager.state.view import View, is_shutting_down
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import is_job, job_schedule, runs_in_utc
+from shoal.model.objects import Node, Service, Task
+from shoal.model.run_options import run_options
+from shoal.model.services.lifecycle_hooks import POST_START
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
+
+QUIET = timedelta(seconds=5)
+"""A shorter wait is usual, and gets no explanation beyond the state of its task."""
+
+
+class Wait(NamedTuple):
+    """`reason` is part of a progress line. `advice` is set if a person may have to act."""
+
+    reason: str = ""
+    advice: str = ""
+
+
+def task_states(tasks: Readiness, service: Service) -> str:
+    """Count a service's ready tasks, and give the state of one that is not ready."""
+    if schedule := job_schedule(service.spec):
+        return f"{schedule} (UTC)" if runs_in_utc(service.spec) else schedule
+    count = f"{tasks.ready}/{tasks.replicas}"
+    if not tasks.coming:
+        return count
+    task = tasks.blocked or tasks.coming[0]
+    for crashed in tasks.crashed:
+        if crashed.id == task.replaces:
+            return f"{count}, restarting: {trouble_of(crashed)}"
+    has_pull_progress = task.status.state is TaskState.PREPARING
+    doing = task.status.message if has_pull_progress else task.status.state.api_name
+    return f"{count}, {task.status.err or doing}"
+
+
+def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
+    """Explain a task that is not ready. If it reports an error, it fails after `limit`."""
+    if (node := _silent_node(view, task)) is not None:
+        return _wait_for_node(view, node)
+    if task.status.err:
+        return Wait(advice=_advice_on_port(view, task, limit))
+    old = view.task(task.replaces) if task.replaces is not None else None
+    if task.status.state < TaskState.STARTING and old and not unreachable(view, old):
+        return wait_for_stop(view, filter(stopping, [old]))
+    if task.status.state is TaskState.STARTING:
+        has_hooks = POST_START in run_options(task.service_spec.labels)
+        hooks = "post_start hooks, " if has_hooks else ""
+        return Wait(f"waiting for its {hooks}health check or port")
+    return Wait("waiting for the job to complete" if _is_running_job(task) else "")
+
+
+def wait_for_stop(view: View, tasks: Iterable[Task]) -> Wait:
+    """Explain tasks that have not stopped yet; one on a silent node comes first."""
+    left = [task for task in tasks if not (task.ended or unreachable(view, task))]
+    for task in left:
+        if (node := _silent_node(view, task)) is not None:
+            return _wait_for_node(view, node)
+    for task in left:
+        if task.node_id is not None and (node := view.node(task.node_id)) is not None:
+            seconds = stop_time(view, task.service_spec).total_seconds()
+            return Wait(f"waiting up to {seconds:.0f} s for a task on {node.name} to stop")
+    return Wait()
+
+
+def _is_running_job(task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and is_job(task.service_spec)
+
+
+def _silent_node(view: View, task: Task) -> Node | None:
+    node = view.node(task.node_id) if task.node_id is not None else None
+    return node if node is not None and node.lost_since is not None else None
+
+
+def _wait_for_node(view: View, node: Node) -> Wait:
+    name = node.name
+    if is_shutting_down(view, node.id):
+        return Wait(f"waiting for node {name}, which is rebooting or shutting down")
+    if not is_restarting(view, node):
+        return Wait(f"waiting for node {name}, which does not respond")
+    return Wait(
+        f"waiting for Shoal to start on node {name}",
+        f"Shoal was restarted or stopped on node {name}. If it does not come back by itself,"
+        f" an admin can run `systemctl start shoal` there, or give up on its tasks with"
+        f" `shoal node drain {quote(name)}`",
+    )
+
+
+def _advice_on_port(view: View, task: Task, limit: timedelta) -> str:
+    cause = parse_cause(task.status.err)
+    if cause.kind not in (Why.OTHER_PORT, Why.OTHER_ADDRESS):
+        return ""
+    end = f"fails unless port {cause.subject} opens within {limit.total_seconds():.0f} s"
+    if is_starting_slowly(view, task):
+        end = f"keeps waiting for port {cause.subject}, because it may be migrating data"
+    return (
+        f"service {short_name(task.service_spec)} {end}. If the port or the listen address is"
+        " wrong, you need not wait: deploy a correction, which replaces this change"
+    )
