@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.tasks.slots import compare_specs, has_same_tasks
 from manager.orchestration.updates.journal_entries import entries_of, last_outcome, working_spec
+from manager.state.serving import awaits_successor
 from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.spec_journal import Outcome
@@ -43,11 +44,13 @@ def first_tasks(view: View, service: Service) -> list[Task]:
     """Return the coming tasks of a spec that has never worked, if no other task runs.
 
     A service that was stopped or asleep has no task to replace, so its update monitors these.
+    For a task on a down node, it monitors the successor.
     """
     tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
     if not tasks or any(task.status.state is TaskState.RUNNING for task in tasks):
         return []
-    return [task for task in tasks if not task.ended] if is_on_trial(view, service) else []
+    coming = [task for task in tasks if not task.ended and not awaits_successor(view, task)]
+    return coming if is_on_trial(view, service) else []
 
 
 def is_on_trial(view: View, service: Service) -> bool:
