@@ -189,7 +189,9 @@ class TaskStates:
             self._truth.report(f"what is desired of {name} fell from {fell}")
         if before.node_id not in (None, after.node_id):
             self._truth.report(f"{name} moved from {before.node_id} to {after.node_id}")
-        if before.spec_version != after.spec_version or before.slot != after.slot:
+        becomes_job = before.job_iteration is None and after.job_iteration is not None
+        is_of_other_spec = before.spec_version != after.spec_version and not becomes_job
+        if is_of_other_spec or before.slot != after.slot:
             self._truth.report(f"{name} is another task than it was")
 
     def _deleted(self, gone: Task) -> None:

@@ -35,6 +35,7 @@ def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, seed):
         ("tests.simulation", (13, 22, 31, 45)),
         ("tests.simulation.replication", (2, 3, 4)),
         ("tests.simulation.releases", (1,)),
+        ("tests.simulation.lifecycle", (1, 2, 31)),
     ],
 )
 @pytest.mark.release

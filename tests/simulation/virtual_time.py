@@ -8,7 +8,7 @@ order of a set.
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from datetime import datetime, timedelta
 from typing import Any, TypeVar
 
@@ -17,6 +17,7 @@ from typing_extensions import override
 from shoal.model.objects import EPOCH
 
 T = TypeVar("T")
+Dial = Callable[[asyncio.Protocol, str, int], Awaitable[asyncio.Transport]]
 
 BEGIN = EPOCH + timedelta(days=20000)
 
@@ -69,6 +70,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         super().__init__()
         self._now = 0.0
         self.on_still: Callable[[], None] = lambda: None
+        self.dial: Dial | None = None
         self._selector = _Selector(self)
         self._clock_resolution = _RESOLUTION
         self.set_task_factory(_make_task)  # type: ignore[arg-type]
@@ -88,6 +90,16 @@ class VirtualLoop(asyncio.BaseEventLoop):
         done: asyncio.Future[T] = self.create_future()
         done.set_result(func(*args))
         return done
+
+    @override
+    async def create_connection(  # type: ignore[override]
+        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, **_: Any
+    ) -> tuple[asyncio.Transport, asyncio.Protocol]:
+        """Connect to a simulated port; without `dial`, all are closed."""
+        if self.dial is None:
+            raise ConnectionRefusedError
+        protocol = protocol_factory()
+        return await self.dial(protocol, host, port), protocol
 
     def _process_events(self, event_list: list[object]) -> None:
         """Do nothing, because there is no I/O."""

@@ -66,6 +66,13 @@ ADMINISTERED_EVERY = 4
 """Only some runs have backups and alerts, which cost processor time."""
 
 
+class Size(Struct, frozen=True):
+    """A cluster has the nodes n1, n2 and so on. The first ones are its managers."""
+
+    nodes: int
+    managers: int
+
+
 class History(Struct, frozen=True):
     """One run: its trace, and the messages of failed checks."""
 
@@ -96,7 +103,12 @@ class World:
     profiles: Sequence[Sequence[str]] = PROFILES
 
     def __init__(
-        self, seed: int, table: Sequence[Row], components: Components, group: asyncio.TaskGroup
+        self,
+        seed: int,
+        table: Sequence[Row],
+        components: Components,
+        group: asyncio.TaskGroup,
+        size: Size | None = None,
     ) -> None:
         self._rng = random.Random(seed)
         self._seed = seed
@@ -118,8 +130,9 @@ class World:
         )
         self._sent_assignments = SentAssignments(self.truth)
         self.network.on_assignments = self._sent_assignments.sent
-        names = [NodeID(f"n{i}") for i in range(1, self._rng.randint(3, 6) + 1)]
-        self.manager_nodes = tuple(names[: self._rng.choice((1, 3, 3))])
+        size = size or Size(self._rng.randint(3, 6), self._rng.choice((1, 3, 3)))
+        names = [NodeID(f"n{i}") for i in range(1, size.nodes + 1)]
+        self.manager_nodes = tuple(names[: size.managers])
         self._prepare()
         for name in names:
             self._make_host(name)

@@ -1,4 +1,4 @@
-"""The requests of managers to agents that releases need: version, probes and traffic."""
+"""The requests of managers to agents that releases need: version, probes, traffic, volumes."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -6,19 +6,26 @@ from functools import partial
 from urllib.parse import parse_qsl, urlsplit
 
 import msgspec
+from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.agents.connector import AgentConnection
+from manager.daemon.wiring import Environment
+from manager.ingress.service_probes import probe_service
 from shoal import __version__
 from shoal.common.clock import monotonic
+from shoal.model.api.apps.probes import Probe
 from shoal.model.api.routes.shoal_routes import CANARY_PROBE
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.ingress.probes import ProbeStatuses
+from shoal.model.objects import Service
 from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, TrafficQuery
 from tests.doubles.environment import OutsideServices
 from tests.simulation.hosts import Host
 from tests.simulation.network import Network
+from tests.simulation.releases.programs import Programs
+from tests.simulation.releases.seen import HELD
 from tests.simulation.releases.traefik import Traefik
 
 _PROBE_SECONDS = 5
@@ -27,11 +34,11 @@ _PROBE_SECONDS = 5
 class _Writer:
     """The manager's end of a connection. It takes one request, in one write."""
 
-    def __init__(self, on_request: Callable[[str], None]) -> None:
+    def __init__(self, on_request: Callable[[str, str], None]) -> None:
         self._on_request = on_request
 
     def write(self, request: bytes) -> None:
-        self._on_request(request.split()[1].decode())
+        self._on_request(*request.decode().split()[:2])
 
     def is_closing(self) -> bool:
         return False
@@ -52,14 +59,28 @@ class AgentApis(OutsideServices):
         self,
         hosts: Mapping[NodeID, Host],
         traefiks: Mapping[NodeID, Traefik],
+        programs: Programs,
         network: Network,
         group: asyncio.TaskGroup,
     ) -> None:
         super().__init__(network.send_syn)
         self._hosts = hosts
         self._traefiks = traefiks
+        self._programs = programs
         self._network = network
         self._group = group
+
+    @override
+    def environment(self, node, kv, memory, clock, random, **replaced) -> Environment:
+        """The URLs of programs get real probes. Other containers have no ports."""
+        environment = super().environment(node, kv, memory, clock, random, **replaced)
+
+        async def probe(service: Service, *more, **named) -> list[Probe]:
+            real = partial(probe_service, memory, clock)
+            chosen = real if self._programs.runs else environment.probe_service
+            return await chosen(service, *more, **named)
+
+        return replace(environment, probe_service=probe)
 
     @override
     def agents(self, manager: NodeID) -> _Connector:
@@ -91,27 +112,33 @@ class AgentApis(OutsideServices):
         await self._reach(manager, node)
         reader = asyncio.StreamReader()
 
-        async def respond(target: str) -> None:
-            status, content = await self._handle(node, target)
+        async def respond(method: str, target: str) -> None:
+            status, content = await self._handle(node, method, target)
             body = msgspec.json.encode(content)
             reader.feed_data(
                 b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n" % (status, len(body))
             )
             reader.feed_data(body)
 
-        return AgentConnection(reader, _Writer(lambda t: self._group.create_task(respond(t))))
+        writer = _Writer(lambda *request: self._group.create_task(respond(*request)))
+        return AgentConnection(reader, writer)
 
-    async def _handle(self, node: NodeID, target: str) -> tuple[int, object]:
+    async def _handle(self, node: NodeID, method: str, target: str) -> tuple[int, object]:
         url = urlsplit(target)
         if url.path == "/version":
             return 200, {"GitCommit": f"shoal-{__version__}"}
         if url.path == CANARY_PROBE.path():
             return await self._probe(self._traefiks[node], **dict(parse_qsl(url.query)))
-        return 404, {"message": "simulated agents have no images, logs or volumes"}
+        if method == "DELETE" and url.path.startswith("/volumes/"):
+            if self._programs.remove_volume(node, url.path.removeprefix("/volumes/")):
+                return 200, {}
+            return 409, {"message": "volume is in use"}
+        return 404, {"message": "simulated agents have no images, logs or files"}
 
     async def _probe(self, traefik: Traefik, service: str, **counts: str) -> tuple[int, object]:
         for _ in range(4 * _PROBE_SECONDS):
-            if traefik.runs and traefik.probe(service, "new") is not None:
+            traefik.reload()
+            if traefik.runs and traefik.probe(service, "new") not in (None, HELD):
                 statuses = {
                     side: tuple(traefik.probe(service, side) for _ in range(int(count)))
                     for side, count in counts.items()

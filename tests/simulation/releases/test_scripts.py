@@ -7,7 +7,7 @@ import pytest
 from shoal.model.canary.records import CanaryPhase
 from shoal.model.rollouts import AppRollout
 from tests.simulation.releases.scripts import canary_of, play, reaches, replace_leader, running
-from tests.simulation.releases.traefik import HELD
+from tests.simulation.releases.seen import HELD
 from tests.simulation.releases.users import HOLD, NO_CANARY
 from tests.simulation.releases.visitors import BAD
 from tests.simulation.scripted import until

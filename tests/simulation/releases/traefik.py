@@ -7,16 +7,19 @@ from functools import lru_cache
 
 import msgspec
 
-from shoal.model.ids import ServiceID
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
 from shoal.model.ingress.probes import probe_path
 from shoal.model.ingress.traefik_source import is_proxy
 from shoal.model.traffic import Side, Sides, Totals
 from tests.simulation.hosts import Host
+from tests.simulation.releases.seen import HELD, Miss, Reply
 
-NO_SERVER, NO_ROUTE, HELD = 503, 404, 0
-Answer = Callable[[str], int]
-"""Returns the status of the container at an IP address; 502 if there is none."""
+NO_SERVER, NO_ROUTE = Reply(503, miss=Miss.NO_SERVER), Reply(404, miss=Miss.NO_ROUTE)
+Answer = Callable[[NodeID, str, int], Reply]
+"""Sends a request from a node to an IP address and port. The status is 502 if none accepts."""
+_ATTEMPTS = 4
+"""Those of the middleware `retry`, which goes on to the next task after a refusal."""
 
 
 @lru_cache(maxsize=16)
@@ -53,10 +56,9 @@ class Traefik:
         if payload := self._host.assignments.secrets.get(ROUTING_ID):
             self.routing = _decoded(payload.data)
 
-    def request(self, domain: str, *, is_read: bool) -> int:
-        """Return the status of a request, or `HELD`."""
+    def request(self, domain: str, *, is_read: bool) -> Reply:
         routers = self.routing.http.get("routers", {})
-        for name, router in routers.items():
+        for name, router in sorted(routers.items(), key=lambda r: -r[1].get("priority", 0)):
             if f"Host(`{domain}`)" not in router["rule"] or "@" in router.get("service", ""):
                 continue
             children = [
@@ -72,10 +74,10 @@ class Traefik:
         """Return the status of a probe; None if its route is not loaded."""
         for router in self.routing.http.get("routers", {}).values():
             if probe_path(service, side) in router["rule"]:
-                return self._send(router["service"], is_read=True)
+                return self._send(router["service"], is_read=True).status
         return None
 
-    def _send(self, name: str, is_read: bool) -> int:
+    def _send(self, name: str, is_read: bool) -> Reply:
         service = self.routing.http["services"][name]
         if weighted := service.get("weighted"):
             weights = [child.get("weight", 1) for child in weighted["services"]]
@@ -83,18 +85,26 @@ class Traefik:
                 self._rng.choices(weighted["services"], weights)[0]["name"], is_read
             )
         if failover := service.get("failover"):
-            status = self._send(failover["service"], is_read)
+            reply = self._send(failover["service"], is_read)
             low, _, high = failover["errors"]["status"][0].partition("-")
-            has_failed = int(low) <= status <= int(high or low)
-            return self._send(failover["fallback"], is_read) if has_failed else status
+            has_failed = int(low) <= reply.status <= int(high or low)
+            return self._send(failover["fallback"], is_read) if has_failed else reply
         if servers := service["loadBalancer"].get("servers"):
-            url = self._rng.choice(servers)["url"]
-            status = self._answer(url.partition("://")[2].partition(":")[0])
-            self._count(name, is_read, status)
-            return status
+            reply = self._forward(servers)
+            if reply.status != HELD:
+                self._count(name, is_read, reply.status)
+            return reply
         if name in self.routing.wakes and self._host.agent is not None:
             self.waking[self.routing.wakes[name]] = None
-        return HELD if name in self.routing.held else NO_SERVER
+        is_held = name in self.routing.held and self._host.agent is not None
+        return Reply(HELD) if is_held else NO_SERVER
+
+    def _forward(self, servers: list[dict]) -> Reply:
+        for server in self._rng.sample(servers, min(len(servers), _ATTEMPTS)):
+            address, _, port = server["url"].partition("://")[2].partition(":")
+            if (reply := self._answer(self._host.node, address, int(port))).status != 502:
+                break
+        return reply
 
     def _count(self, backend: str, is_read: bool, status: int) -> None:
         if backend.startswith("probe!"):

@@ -7,15 +7,21 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from manager.operations.waking import Waker
+from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
+from tests.polling import until
 from tests.simulation.hosts import Host
 from tests.simulation.managers import Manager
-from tests.simulation.releases.traefik import Traefik
+from tests.simulation.releases.programs import REFUSED, Programs
+from tests.simulation.releases.seen import HELD, Miss, Reply, Visit
+from tests.simulation.releases.traefik import NO_ROUTE, NO_SERVER, Traefik
 
 TICK = 0.5
 BAD = "bad"
 """The image that answers 500 to half of its requests."""
+_INGRESS_HOLD = 30.0
+"""How long the ingress lets a request wait for a task."""
 
 
 class Visitors:
@@ -24,14 +30,20 @@ class Visitors:
     Attributes:
         rates: requests per second, by domain.
         statuses: the number of responses, by domain, whether it was a GET, and status.
+        urls: the domains and published ports, such as `:8000`, whose visits are recorded. Each
+            gets one request for each tick.
     """
 
     def __init__(
         self,
         hosts: Mapping[NodeID, Host],
         managers: Mapping[NodeID, Manager],
+        programs: Programs,
         rng: random.Random,
     ) -> None:
+        self.urls: list[str] = []
+        self.visits: list[Visit] = []
+        self._programs = programs
         self.rates: dict[str, int] = {}
         self.statuses: Counter[tuple[str, bool, int]] = Counter()
         self.traefiks: dict[NodeID, Traefik] = {}
@@ -49,6 +61,9 @@ class Visitors:
             while True:
                 await asyncio.sleep(TICK)
                 self._send()
+                nodes = self.nodes()
+                for url in self.urls if nodes else ():
+                    group.create_task(self._visit(self._rng.choice(nodes), url))
                 for node, traefik in self.traefiks.items():
                     while traefik.waking:
                         group.create_task(self._wake(node, traefik.waking.popitem()[0]))
@@ -58,7 +73,7 @@ class Visitors:
             container.address: container.task.container.image
             for host in self._hosts.values()
             for container in host.containers.containers.values()
-            if container.runs
+            if container.runs and not container.task.container.env
         }
         running = [traefik for traefik in self.traefiks.values() if traefik.runs]
         for traefik in running:
@@ -66,13 +81,48 @@ class Visitors:
         for domain, rate in self.rates.items():
             for _ in range(round(rate * TICK) if running else 0):
                 is_read = self._rng.random() >= 0.1
-                status = self._rng.choice(running).request(domain, is_read=is_read)
-                self.statuses[domain, is_read, status] += 1
+                reply = self._rng.choice(running).request(domain, is_read=is_read)
+                self.statuses[domain, is_read, reply.status] += 1
 
-    def _answer(self, address: str) -> int:
+    def nodes(self) -> list[NodeID]:
+        """Return the nodes to which the DNS sends visitors: those that run a Traefik."""
+        return [node for node, traefik in self.traefiks.items() if traefik.runs]
+
+    async def _visit(self, node: NodeID, url: str) -> None:
+        sent = monotonic()
+        reply = await self.get(node, url)
+        self.visits.append(Visit(url, node, sent, monotonic(), reply))
+
+    async def get(self, node: NodeID, url: str) -> Reply:
+        """Send a request to a node, and wait while it is held."""
+        sent = monotonic()
+
+        def attempt() -> Reply:
+            if url.startswith(":"):
+                return self.through_mesh(node, int(url[1:]))
+            self.traefiks[node].reload()
+            reply = self.traefiks[node].request(url, is_read=True)
+            is_late = reply == Reply(HELD) and monotonic() >= sent + _INGRESS_HOLD
+            return NO_SERVER if is_late else reply
+
+        return await until(attempt, lambda reply: reply.status != HELD, None, TICK)
+
+    def through_mesh(self, node: NodeID, number: int) -> Reply:
+        """Send a request to a published port, as the node's kernel forwards it."""
+        ports = self._hosts[node].host_network.ingress.ports
+        if (port := next((port for port in ports if port.published == number), None)) is None:
+            return NO_ROUTE
+        if not port.backends:
+            return NO_SERVER
+        backend = self._rng.choice(port.backends)
+        return self._answer(node, backend.address, backend.port)
+
+    def _answer(self, origin: NodeID, address: str, port: int) -> Reply:
+        if (reply := self._programs.request(origin, address, port)) is not None:
+            return reply
         if (image := self._images.get(address)) is None:
-            return 502
-        return 500 if image.startswith(BAD) and self._rng.random() < 0.5 else 200
+            return Reply(REFUSED, miss=Miss.GONE)
+        return Reply(500 if image.startswith(BAD) and self._rng.random() < 0.5 else 200)
 
     async def _wake(self, node: NodeID, service: str) -> None:
         """Ask any manager, as an agent does. The next held request asks again."""

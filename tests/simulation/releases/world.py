@@ -1,6 +1,7 @@
 """A simulated cluster with an ingress and visitors, whose apps are released and autoscaled.
 
-`simulate(seed)` does one run. It has its own seeds: the general runs deploy no app.
+`simulate(seed)` does one run. It has its own seeds: the general runs deploy no app. The
+histories of `tests.simulation.lifecycle` are scripts of this world.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from typing_extensions import override
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from shoal import __version__
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import NodeID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
@@ -27,11 +29,14 @@ from tests.simulation.releases.checks import (
     too_few_replicas,
     unfinished_releases,
 )
+from tests.simulation.releases.containers import Containers, ProgramHost, simulated_sockets
+from tests.simulation.releases.probes import Ports
+from tests.simulation.releases.programs import Programs
 from tests.simulation.releases.restarts import Restarts
 from tests.simulation.releases.users import APPS, Developer, behaviour
 from tests.simulation.releases.visitors import Visitors
 from tests.simulation.users import User, host_size
-from tests.simulation.world import History, World, run_world
+from tests.simulation.world import History, Size, World, run_world
 
 TURMOIL_SECONDS = 70.0
 STEADY_SECONDS = 10.0
@@ -39,7 +44,11 @@ Script = Callable[["ReleaseWorld"], Awaitable[None]]
 
 
 class ReleaseWorld(World):
-    """The cluster of one run. With a script, it has neither random users nor faults."""
+    """The cluster of one run. With a script, it has neither random users nor faults.
+
+    Attributes:
+        must_rest: a script that clears it ends the run, whatever is still changing.
+    """
 
     def __init__(
         self,
@@ -48,8 +57,10 @@ class ReleaseWorld(World):
         components: Components,
         group: asyncio.TaskGroup,
         script: Script | None = None,
+        size: Size | None = None,
     ) -> None:
-        super().__init__(seed, table, components, group)
+        super().__init__(seed, table, components, group, size)
+        self.must_rest = True
         self.network.on_assignments = lambda *_: None
         self._script = script
         self.developers = self._new_developers()
@@ -66,8 +77,10 @@ class ReleaseWorld(World):
     def _prepare(self) -> None:
         """Leave out the checks that take every change of a service for a user's request."""
         truth = self.truth
-        self.visitors = Visitors(self.hosts, self.managers, self._new_rng())
-        self.outside = AgentApis(self.hosts, self.visitors.traefiks, self.network, self._group)
+        self.programs = programs = Programs(self.hosts, self.network, truth, self._group)
+        self.visitors = Visitors(self.hosts, self.managers, programs, self._new_rng())
+        traefiks = self.visitors.traefiks
+        self.outside = AgentApis(self.hosts, traefiks, programs, self.network, self._group)
         self.canaries, self.scaling = Canaries(truth), Scaling(truth)
         self.restarts = Restarts(truth)
         general = (LeaderWrites(truth), TaskStates(truth), UniqueResources(truth))
@@ -77,10 +90,23 @@ class ReleaseWorld(World):
 
     @override
     def _new_host(self, name: NodeID) -> Host:
-        engine = EngineDescription(engine_version=__version__, labels={CAPABLE_LABEL: "true"})
+        engine = EngineDescription(
+            engine_version=__version__,
+            labels={CAPABLE_LABEL: "true"},
+            plugins=(OWN_CAPABILITIES,),
+        )
         size, rng = host_size(self._rng), self._new_rng()
-        host = Host(
-            name, size, self.network, self._behaviour, self, rng, self._group, engine=engine
+        containers = Containers(name, self.programs, self._behaviour, self.container_event)
+        host = ProgramHost(
+            name,
+            size,
+            self.network,
+            self._behaviour,
+            self,
+            rng,
+            self._group,
+            containers=containers,
+            engine=engine,
         )
         self.visitors.add(host)
         return host
@@ -97,8 +123,16 @@ class ReleaseWorld(World):
     @override
     async def live(self) -> None:
         self._group.create_task(self.visitors.run())
-        await super().live()
-        if not self.truth.violations:
+        ports = Ports(self.hosts, self.programs, self.visitors, self._group)
+        asyncio.get_running_loop().dial = ports.connect
+        with simulated_sockets(self.programs):
+            await super().live()
+
+    @override
+    async def _come_to_rest(self) -> None:
+        if self.must_rest:
+            await super()._come_to_rest()
+        if self.must_rest and not self.truth.violations:
             await self._stay_steady()
 
     @override

@@ -1,0 +1,71 @@
+"""Checks the five rules: tells the histories that are named, or searches with fresh seeds."""
+
+import argparse
+import gc
+import hashlib
+import random
+import time
+import traceback
+from collections import Counter
+
+from tests.simulation.lifecycle.histories import HISTORIES
+from tests.simulation.lifecycle.random_histories import random_history
+from tests.simulation.lifecycle.run import play
+from tests.simulation.quiet import quiet
+
+
+def tell(name: str, *, has_store: bool) -> bool:
+    """Print a history; return whether it has only known failures."""
+    outcome = play(random_history(int(name)) if name.isdigit() else HISTORIES[name])
+    print(f"history {name}\n{outcome.report(has_store=has_store)}")
+    print("trace", hashlib.sha256(outcome.report(has_store=True).encode()).hexdigest())
+    return not outcome.unknown
+
+
+def search(first: int, minutes: float) -> bool:
+    """Print each failure that is not known, with its seed; return whether there was none."""
+    began, seed, kinds, failed = time.monotonic(), first, Counter[str](), 0
+    while time.monotonic() < began + 60 * minutes:
+        try:
+            outcome = play(random_history(seed))
+            kinds.update(outcome.kinds)
+            unknown = list(map(str, outcome.unknown))
+        except Exception:  # noqa: BLE001 - the search goes on
+            unknown = [traceback.format_exc()]
+        for text in unknown:
+            print(f"seed {seed}: {text}", flush=True)
+        seed, failed = seed + 1, failed + bool(unknown)
+    for kind, count in kinds.most_common():
+        print(f"{count:6} seeds with {kind}")
+    print(
+        f"seeds {first} to {seed - 1}: {failed} with new failures,"
+        f" {time.process_time() / 60:.1f} minutes of processor time"
+    )
+    return not failed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        "python -m tests.simulation.lifecycle", description=__doc__
+    )
+    parser.add_argument("history", nargs="*", help="a seed, or a function of histories.py")
+    parser.add_argument("--store", action="store_true", help="also tell the store's changes")
+    parser.add_argument("--minutes", type=float, help="search for so long")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="the first")
+    options = parser.parse_args()
+    if bool(options.history) == (options.minutes is not None):
+        parser.error("name either histories or --minutes")
+    for name in options.history:
+        if not name.isdigit() and name not in HISTORIES:
+            parser.error(f"{name} is no seed, and none of: {', '.join(HISTORIES)}")
+    quiet()
+    gc.freeze()
+    gc.set_threshold(50_000, 20, 20)
+    if options.minutes is not None:
+        return 0 if search(options.seed, options.minutes) else 1
+    results = [tell(name, has_store=options.store) for name in options.history]
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,302 @@
+"""Short histories, each of which has once broken a rule."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from msgspec.structs import replace
+
+from tests.simulation.lifecycle.owner import Owner
+from tests.simulation.lifecycle.project import (
+    API,
+    COMPLETED,
+    DATABASE,
+    JOB,
+    MIGRATION,
+    STARTED,
+    WEB,
+    WORKER,
+    behind_proxy,
+    changed,
+    moved_to_network,
+    released,
+    renamed,
+    with_alias,
+    with_backend,
+    with_sidecar,
+)
+from tests.simulation.lifecycle.rules.new_before_old import REPAIR
+from tests.simulation.lifecycle.run import History
+from tests.simulation.releases.seen import Flaw
+from tests.simulation.world import Size
+
+Script = Callable[[Owner], Awaitable[None]]
+HISTORIES: dict[str, History] = {}
+
+SITE = {"web": WEB}
+SHOP = with_backend(SITE, "web", "api", API)
+WIKI = {"web": replace(WEB, volume="data", has_check=True, work=1)}
+"""A server that migrates its own volume at the first start of each release."""
+
+
+def history(nodes: int = 1, managers: int = 1) -> Callable[[Script], Script]:
+    def add(script: Script) -> Script:
+        HISTORIES[script.__name__] = History(script, Size(nodes, managers))
+        return script
+
+    return add
+
+
+# -- rule 1
+
+
+@history()
+async def release_with_a_volume_answers_500(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", volume="uploads"))
+    await owner.deploy(released(file, "web", flaw=Flaw.ERRORS))
+
+
+@history()
+async def network_of_the_backend_is_forgotten(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(released(SHOP, "api", flaw=Flaw.NO_NETWORK))
+
+
+@history()
+async def rename_leaves_an_orphan(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(released(renamed(SITE, "web", "site"), "site"))
+
+
+@history(nodes=2)
+async def deploy_while_shoal_is_stopped_on_the_databases_node(owner: Owner) -> None:
+    site = changed(SITE, "web", node="n1")
+    await owner.deploy(file := with_backend(site, "web", "db", replace(DATABASE, node="n2")))
+    fault = owner.meanwhile(owner.suffer("stopped daemons", "n2", 50))
+    await asyncio.sleep(20)
+    await owner.deploy(released(file, "web"), "--no-canary")
+    await fault
+
+
+@history()
+async def owner_of_a_sidecar_gets_a_second_replica(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    await owner.deploy(changed(file, "web", replicas=2))
+
+
+@history()
+async def release_adds_a_sidecar(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(with_sidecar(released(SITE, "web"), "web"))
+
+
+@history()
+async def client_exits_until_its_updated_database_listens(owner: Owner) -> None:
+    client = {"api": replace(API, has_check=False, is_impatient=True, start=2)}
+    await owner.deploy(
+        file := with_backend(client, "api", "db", replace(DATABASE, has_check=False))
+    )
+    await owner.deploy(released(released(file, "db", start=12), "api"))
+
+
+@history()
+async def app_is_stopped_and_started(owner: Owner) -> None:
+    await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
+    await owner.stop()
+    await owner.start()
+
+
+# -- rule 2
+
+
+@history()
+async def service_is_renamed_and_rolled_back(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(renamed(SITE, "web", "site"), "--remove-orphans")
+    await owner.rollback()
+
+
+@history()
+async def renamed_service_crashes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = released(renamed(SITE, "web", "site"), "site", flaw=Flaw.CRASHES)
+    await owner.deploy(file, "--remove-orphans")
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def domain_moves_to_a_proxy(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(SITE, "web", "edge", start=4))
+
+
+@history()
+async def backend_moves_to_another_network(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(moved_to_network(SHOP, "api", "back"))
+
+
+@history()
+async def backend_moves_and_frontend_crashes(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(
+        released(moved_to_network(SHOP, "api", "back"), "web", flaw=Flaw.CRASHES)
+    )
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def alias_is_renamed_under_a_preview(owner: Owner) -> None:
+    await owner.deploy(file := with_alias(SHOP, "api", "old"))
+    await owner.deploy(with_alias(file, "api", "new"), "--preview")
+    await owner.promote()
+
+
+@history()
+async def canary_fails_like_the_old_version(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(released(released(SHOP, "api", flaw=Flaw.ERRORS), "web"))
+
+
+@history()
+async def backend_without_a_health_check_is_updated(owner: Owner) -> None:
+    api = replace(API, has_check=False, start=3)
+    await owner.deploy(file := with_backend(SITE, "web", "api", api))
+    await owner.deploy(changed(file, "api", variable=1))
+
+
+@history()
+async def port_behind_a_published_one_changes(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", domain="", published=8000, has_check=True))
+    await owner.deploy(released(file, "web", port=8080))
+
+
+@history()
+async def service_becomes_global(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(changed(SITE, "web", replicas=0), dry_run=True)
+
+
+@history()
+async def service_becomes_global_and_crashes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(released(SITE, "web", replicas=0, flaw=Flaw.CRASHES))
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def service_with_a_volume_and_a_published_port_is_updated(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", volume="uploads", published=8000))
+    await owner.deploy(released(file, "web"), dry_run=True)
+
+
+@history(nodes=2)
+async def node_with_both_replicas_is_drained(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(changed(SITE, "web", replicas=2, order="stop-first", start=3))
+    await owner.activate("n1")
+    await owner.drain("n2")
+    await asyncio.sleep(5)
+
+
+# -- rule 3
+
+
+@history(nodes=2)
+async def node_loses_power_during_a_migration(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", node="n2"))
+    owner.meanwhile(owner.deploy(released(file, "web", work=60)))
+    await owner.sees_work_by("web", release=2)
+    await owner.suffer("power cut", "n2", 35)
+    await asyncio.sleep(10)
+
+
+@history(nodes=2)
+async def node_is_drained_during_a_migration(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", node="n2"))
+    owner.meanwhile(owner.deploy(released(file, "web", work=60)))
+    await owner.sees_work_by("web", release=2)
+    await owner.drain("n2")
+    await asyncio.sleep(30)
+    await owner.activate("n2")
+    await asyncio.sleep(10)
+
+
+@history()
+async def restart_during_an_import(owner: Owner) -> None:
+    owner.meanwhile(owner.deploy({"db": replace(DATABASE, work=60)}))
+    await owner.sees_work_by("db", release=1)
+    await owner.restart()
+    await owner.status()
+
+
+@history()
+async def scale_during_a_migration(owner: Owner) -> None:
+    site = changed(SITE, "web", work=1, database="db", domain="", has_check=True)
+    await owner.deploy(file := with_backend(site, "web", "db", DATABASE))
+    owner.meanwhile(owner.deploy(released(file, "web", work=15)))
+    await owner.sees_work_by("web", release=2)
+    await owner.scale("web", 2)
+
+
+# -- rule 4
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_job(owner: Owner) -> None:
+    await owner.pause("n1")
+    file = {
+        "job": replace(JOB, work=60),
+        "worker": replace(WORKER, depends_on={"job": COMPLETED}),
+    }
+    owner.meanwhile(owner.deploy(file))
+    await owner.sees(lambda: owner.story.runs)
+    await owner.activate("n1")
+    await owner.suffer("crashed daemons", "n2", 40)
+
+
+@history()
+async def cron_job_fails(owner: Owner) -> None:
+    await owner.deploy({"job": replace(JOB, is_cron=True, restart="", flaw=Flaw.CRASHES)})
+    await owner.sees(lambda: owner.story.runs)
+    await asyncio.sleep(25)
+
+
+@history()
+async def database_is_emptied(owner: Owner) -> None:
+    worker = replace(WORKER, depends_on={"migrate": COMPLETED})
+    await owner.deploy(file := {"db": DATABASE, "migrate": MIGRATION, "worker": worker})
+    await owner.stop()
+    await owner.remove_volumes()
+    await owner.deploy(file)
+
+
+@history()
+async def one_of_three_workers_exits_with_0(owner: Owner) -> None:
+    await owner.deploy({"worker": replace(WORKER, replicas=3, restart="", recycles=8)})
+    await asyncio.sleep(5)
+    await owner.scale("worker", 4)
+
+
+@history()
+async def seed_without_a_restart_policy_fails(owner: Owner) -> None:
+    seed = replace(JOB, restart="", flaw=Flaw.CRASHES, depends_on={"db": STARTED})
+    await owner.deploy({"db": DATABASE, "seed": seed})
+    await asyncio.sleep(10)
+
+
+# -- rule 5
+
+
+@history(nodes=2)
+async def stop_while_shoal_is_stopped_on_a_node(owner: Owner) -> None:
+    await owner.deploy({"worker": replace(WORKER, node="n2")})
+    owner.meanwhile(owner.suffer("stopped daemons", "n2", 20))
+    await asyncio.sleep(2)
+    await owner.stop()
+
+
+@history()
+async def release_listens_on_the_wrong_port(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    owner.meanwhile(owner.deploy(released(SITE, "web", flaw=Flaw.WRONG_PORT)))
+    await asyncio.sleep(25)

@@ -1,0 +1,244 @@
+"""The app's owner, and the faults that happen meanwhile. A history is a script for both."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, suppress
+from math import inf
+
+from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+from tests.polling import until
+from tests.simulation import faults
+from tests.simulation.lifecycle.project import File, differences
+from tests.simulation.lifecycle.story import (
+    AFTERWARDS,
+    NEW_LEADER,
+    Command,
+    Connection,
+    Fault,
+    Story,
+)
+from tests.simulation.lifecycle.terminal import APP_PATH, Terminal, deploy_request
+from tests.simulation.releases.seen import Kind, Work
+from tests.simulation.releases.world import ReleaseWorld
+
+FAULTS = ("power cut", "reboot", "stopped daemons", "crashed daemons", "partition", NEW_LEADER)
+_FLAGS = {
+    "--remove-orphans": {"RemoveOrphans": True},
+    "--no-canary": {"Canary": {"Skip": True}},
+    "--preview": {"Canary": {"Preview": True}},
+}
+
+
+class Owner:
+    """Each command returns once it has ended and visitors have seen its result.
+
+    Attributes:
+        file: the last one that was deployed.
+    """
+
+    def __init__(
+        self, world: ReleaseWorld, rng: random.Random, group: asyncio.TaskGroup
+    ) -> None:
+        self.world, self.rng = world, rng
+        programs, visits = world.programs, world.visitors.visits
+        self.story = Story(len(world.hosts), programs.runs, programs.volumes, visits)
+        self.file: File = {}
+        self.background: list[asyncio.Task[object]] = []
+        self._group = group
+
+    def meanwhile(self, step: Coroutine[object, object, object]) -> asyncio.Task[object]:
+        """Give a command in another terminal, or let a fault happen, without waiting."""
+        self.background.append(self._group.create_task(step))
+        return self.background[-1]
+
+    async def sees(self, condition: Callable[[], object]) -> None:
+        await until(condition, seconds=120, pause=0.25)
+
+    async def sees_work_by(self, service: str, release: int) -> Work:
+        """Wait until a release has been importing or migrating for a few seconds."""
+
+        def found() -> Work | None:
+            works = (work for _, work in self.story.works() if work.by.service == service)
+            return next((work for work in works if work.by.program.release == release), None)
+
+        await self.sees(found)
+        await asyncio.sleep(AFTERWARDS)
+        return found()
+
+    # -- commands for the app
+
+    async def deploy(self, file: File, *flags: str, dry_run: bool = False) -> Command:
+        urls = self.world.visitors.urls
+        urls += [url for service in file.values() for url in service.urls if url not in urls]
+        body = deploy_request(file) | {k: v for flag in flags for k, v in _FLAGS[flag].items()}
+        edit, self.file = differences(self.file, file), file
+        async with self._terminal("deploy", flags=flags, file=file, comment=edit) as terminal:
+            if dry_run:
+                with suppress(ClusterError):  # the deploy is refused too
+                    plan = await terminal.fetch("POST", f"{APP_PATH}/plan", body)
+                    terminal.command.dry_run = plan.get("Notices") or []
+            await terminal.follow("deploy", body | self._request_id())
+        return terminal.command
+
+    async def rollback(self) -> Command:
+        async with self._terminal("rollback") as terminal:
+            await terminal.follow("rollback", self._request_id())
+            if terminal.verdict is not None and terminal.verdict.succeeded:
+                terminal.command.file = self._file_of(terminal.verdict.status)
+        return terminal.command
+
+    async def promote(self) -> Command:
+        return await self._follow("promote", {})
+
+    async def abort(self) -> Command:
+        return await self._follow("abort", {})
+
+    async def restart(self, service: str = "") -> Command:
+        return await self._follow("restart", {"Services": [service] * bool(service)}, service)
+
+    async def stop(self) -> Command:
+        return await self._follow("stop", {})
+
+    async def start(self) -> Command:
+        return await self._follow("start", {})
+
+    async def scale(self, service: str, replicas: int) -> Command:
+        body = {"Replicas": {service: replicas}} | self._request_id()
+        return await self._follow("scale", body, f"{service}={replicas}")
+
+    async def status(self) -> Command:
+        """Show the cluster's problems, and what the app's services say."""
+        async with self._terminal("status", afterwards=0) as terminal:
+            for problem in await terminal.fetch("GET", "/shoal/v1/problems"):
+                terminal.show(f"{problem['Title']}: {problem['Reason']}")
+            for service in (await terminal.fetch("GET", APP_PATH))["Services"]:
+                terminal.show(
+                    f"{service['Name']}: {service['State']} {service.get('Message', '')}"
+                )
+        return terminal.command
+
+    async def remove_volumes(self) -> Command:
+        async with self._terminal("volume rm", afterwards=2) as terminal:
+            for volume in [volume for volume in self.story.volumes if volume.removed == inf]:
+                path = f"/shoal/v1/nodes/{volume.node}/volumes/{volume.name}"
+                await terminal.fetch("DELETE", path)
+        return terminal.command
+
+    # -- commands for nodes
+
+    async def drain(self, node: str) -> Command:
+        return await self._set_availability("drain", node, "drain")
+
+    async def pause(self, node: str) -> Command:
+        return await self._set_availability("pause", node, "pause")
+
+    async def activate(self, node: str) -> Command:
+        return await self._set_availability("activate", node, "active")
+
+    async def _set_availability(self, verb: str, node: str, availability: str) -> Command:
+        path = f"/shoal/v1/nodes/{node}"
+        async with self._terminal(verb, node) as terminal:
+            if verb == "drain":
+                forecast = await terminal.fetch("GET", f"{path}/forecast?event=drain")
+                for notice in forecast.get("Notices") or ():
+                    terminal.show(notice)
+            await terminal.fetch("POST", f"{path}/availability", {"Availability": availability})
+        return terminal.command
+
+    # -- faults
+
+    async def suffer(self, kind: str, node: str, seconds: float) -> None:
+        """Let one of `FAULTS` happen to a node. A new leader replaces the one that leads."""
+        world = self.world
+        node = NodeID((world.truth.leader or node) if kind == NEW_LEADER else node)
+        self.story.faults.append(fault := Fault(kind, node, world.truth.now()))
+        world.truth.say(f"fault: {kind}, {node}, for {seconds:.0f} s")
+        if kind == "partition":
+            await faults.unplug(world, node, seconds)
+        else:
+            await self._break(kind, node)
+            await asyncio.sleep(seconds)
+            world.power_on(node)
+        fault.ended = world.truth.now()
+        world.truth.say(f"fault: {node} is back")
+
+    async def _break(self, kind: str, node: NodeID) -> None:
+        world = self.world
+        if kind == "power cut":
+            world.lose_power(node)
+        elif kind == "reboot":
+            await faults.shut_down(world, node)
+        elif kind == "stopped daemons":
+            await faults.stop_daemons(world, node)
+        else:
+            world.kill_manager(node)
+        if kind == "crashed daemons":
+            world.hosts[node].kill()
+
+    # -- terminals
+
+    async def _follow(self, verb: str, body: dict, target: str = "") -> Command:
+        async with self._terminal(verb, target) as terminal:
+            if verb == "promote" and any(c.is_held for c in self.story.commands[-2:]):
+                terminal.command.file = self.file
+            await terminal.follow(verb, body)
+        return terminal.command
+
+    @asynccontextmanager
+    async def _terminal(
+        self,
+        verb: str,
+        target: str = "",
+        *,
+        flags: tuple[str, ...] = (),
+        file: File | None = None,
+        comment: str = "",
+        afterwards: float = AFTERWARDS,
+    ) -> AsyncIterator[Terminal]:
+        world, commands = self.world, self.story.commands
+        commands.append(command := Command(verb, world.truth.now(), target, flags, file))
+        command.connections_before = list(self._connections(file))
+        terminal = Terminal(command, len(commands), world.managers, world.truth, self.rng)
+        terminal.say(f"$ shoal {command}" + f"  # {comment}" * bool(comment))
+        try:
+            yield terminal
+        except ClusterError as error:
+            terminal.exit(1, str(error))
+        if command.exit_code is None:
+            terminal.exit(0)
+        command.connections = list(
+            self._connections(command.file if verb == "deploy" else None)
+        )
+        await asyncio.sleep(afterwards + 0.01)
+
+    def _connections(self, file: File | None) -> Iterator[Connection]:
+        """Let each program connect to the servers with which a file gives it a network."""
+        now = self.world.truth.now()
+        for run in self.story.runs if file else ():
+            own = file.get(run.service)
+            if own is None or own.owner or not run.runs_at(now) or run.is_canary:
+                continue
+            for name, other in file.items():
+                listens = other.kind in (Kind.SERVER, Kind.DATABASE) and not other.owner
+                if listens and not other.flaw and set(own.networks) & set(other.networks):
+                    for known in filter(None, (name, other.alias)):
+                        yield Connection(run, known, self.world.programs.try_name(run, known))
+
+    def _request_id(self) -> dict:
+        return {"RequestId": self.rng.randbytes(8).hex()}
+
+    def _file_of(self, status: AppStatus) -> File | None:
+        """Return the newest file with the services, images and domains that a status lists."""
+        shown = {
+            service.name: (service.image.partition("@")[0], bool(service.urls))
+            for service in status.services
+        }
+        for file in reversed(self.story.files(inf)):
+            if shown == {
+                n: (f"{s.image}:{s.release}", bool(s.domain)) for n, s in file.items()
+            }:
+                return file
+        return None

@@ -1,0 +1,95 @@
+"""Deliberate faults in the product, one or more for each rule, and histories that show them."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.rollout.reporting.progress import ProgressLines
+from manager.apps.rollout.service_decider import ServiceDecider
+from manager.dispatcher.assignments import builder, task_rules
+from manager.orchestration.updates import rolling_update
+from shoal.common.deploy_checks import answers
+from tests.simulation.lifecycle.histories import SITE, WIKI, Script
+from tests.simulation.lifecycle.owner import Owner
+from tests.simulation.lifecycle.project import (
+    COMPLETED,
+    DATABASE,
+    MIGRATION,
+    WORKER,
+    changed,
+    released,
+)
+from tests.simulation.releases.seen import Flaw
+
+
+class Planted(NamedTuple):
+    """A fault, and the kind of failure that it must cause in a history."""
+
+    plant: Callable[[pytest.MonkeyPatch], None]
+    script: Script
+    kind: str
+
+
+def accept_any_response(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(answers, "failed_probes", lambda *_: [])
+
+
+def stop_old_task_first(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(rolling_update, "starts_first", lambda *_: False)
+
+
+def route_to_closed_ports(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(builder, "routed_ports", lambda *_: None)
+
+
+def stop_slow_starts(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(task_rules, "may_start_slowly", lambda *_: False)
+
+
+def ignore_dependencies(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ServiceDecider, "meets", lambda *_: True)
+
+
+def hide_details(patch: pytest.MonkeyPatch) -> None:
+    show = ProgressLines.show
+
+    async def show_states(self: ProgressLines, lines, *_notices) -> None:
+        await show(self, [replace(line, detail="") for line in lines])
+
+    patch.setattr(ProgressLines, "show", show_states)
+
+
+async def _healthy_release_on_the_wrong_port(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", has_check=True, volume="uploads"))
+    await owner.deploy(released(file, "web", flaw=Flaw.WRONG_PORT))
+
+
+async def _new_image(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", published=8000))
+    await owner.deploy(released(file, "web", start=3), "--no-canary")
+
+
+async def _slow_migration(owner: Owner) -> None:
+    await owner.deploy(WIKI)
+    await owner.deploy(released(WIKI, "web", work=25))
+
+
+async def _slow_start(owner: Owner) -> None:
+    await owner.deploy(changed(SITE, "web", has_check=True, start=14))
+
+
+async def _migration_job(owner: Owner) -> None:
+    worker = replace(WORKER, depends_on={"migrate": COMPLETED})
+    await owner.deploy({"db": DATABASE, "migrate": MIGRATION, "worker": worker})
+
+
+PLANTED = (
+    Planted(accept_any_response, _healthy_release_on_the_wrong_port, "url-not-answered"),
+    Planted(stop_old_task_first, _new_image, "lost-request"),
+    Planted(route_to_closed_ports, _new_image, "replaced-before-successor-listens"),
+    Planted(stop_slow_starts, _slow_migration, "migration-stopped-by-shoal"),
+    Planted(ignore_dependencies, _migration_job, "starts-before-dependency"),
+    Planted(hide_details, _slow_start, "silent-line"),
+)

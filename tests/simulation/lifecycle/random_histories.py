@@ -1,0 +1,221 @@
+"""Histories by seed: an app, its owner's edits and commands, and faults."""
+
+import asyncio
+import random
+from collections.abc import Callable, Coroutine, Iterator
+from functools import partial
+
+from msgspec.structs import replace
+
+from tests.simulation.lifecycle import project
+from tests.simulation.lifecycle.owner import FAULTS, Owner
+from tests.simulation.lifecycle.project import (
+    API,
+    COMPLETED,
+    DATABASE,
+    JOB,
+    MIGRATION,
+    WEB,
+    WORKER,
+    File,
+    changed,
+    released,
+    with_backend,
+    without,
+)
+from tests.simulation.lifecycle.rules.new_before_old import REPAIR
+from tests.simulation.lifecycle.run import History
+from tests.simulation.lifecycle.story import NEW_LEADER, RECOVERY
+from tests.simulation.releases.seen import BACKEND_PORT, SIDECAR, Flaw, Kind
+from tests.simulation.world import Size
+
+STEPS = 5
+PATIENCE = 60.0
+"""After so many seconds, even a patient owner goes on in another terminal."""
+_SIZES = (Size(1, 1), Size(2, 1), Size(2, 1), Size(3, 1), Size(3, 3))
+Step = Coroutine[object, object, object]
+
+
+def random_history(seed: int) -> History:
+    return History(_script, random.Random(f"size {seed}").choice(_SIZES), seed)
+
+
+async def _script(owner: Owner) -> None:
+    """Half of the owners are impatient, and a third of the histories have faults."""
+    rng, writer = owner.rng, _Writer(owner)
+    is_impatient, has_faults = rng.random() < 0.5, rng.random() < 0.35
+    await owner.deploy(writer.sound)
+    faults = owner.meanwhile(_faults(owner)) if has_faults else None
+    for _ in range(STEPS):
+        step = owner.meanwhile(writer.next_step())
+        is_hasty = is_impatient and rng.random() < 0.6
+        await asyncio.wait([step], timeout=rng.uniform(0.1, 12) if is_hasty else PATIENCE)
+        if not is_hasty and owner.story.commands[-1].exit_code == 1:
+            await asyncio.sleep(REPAIR)
+    if faults is not None:
+        await faults
+        await asyncio.sleep(RECOVERY)
+    await _put_right(owner, writer.sound)
+
+
+async def _faults(owner: Owner) -> None:
+    rng = owner.rng
+    for _ in range(rng.randint(1, 2)):
+        await asyncio.sleep(rng.uniform(1, 25))
+        kind, node = rng.choice((*FAULTS, NEW_LEADER)), rng.choice(list(owner.world.hosts))
+        await owner.suffer(kind, node, rng.choice((3, 3, 12, 40)))
+
+
+async def _put_right(owner: Owner, file: File) -> None:
+    """A person can always go on: one deploy repairs the app, and the cluster comes to rest."""
+    now = owner.world.truth.now()
+    for node in sorted(owner.story.closed_nodes(now, now)):
+        await owner.activate(node)
+    await owner.status()
+    for name in [name for name, service in file.items() if service.is_cron]:
+        file = without(file, name)
+    command = await owner.deploy(file, "--remove-orphans")
+    if command.exit_code == 1 and not owner.story.is_undisturbed(command):
+        await asyncio.wait(owner.background, timeout=PATIENCE)
+        await owner.deploy(file, "--remove-orphans")
+    owner.world.must_rest = True
+
+
+def _first_file(rng: random.Random) -> File:
+    def maybe(chance: float) -> bool:
+        return rng.random() < chance
+
+    web = replace(WEB, has_check=maybe(0.4), replicas=rng.choice((1, 1, 2)))
+    file: File = {"web": replace(web, published=8000 * maybe(0.3))}
+    if maybe(0.15):
+        file = changed(file, "web", volume="uploads", replicas=1, work=2 * maybe(0.5))
+    if has_api := maybe(0.7):
+        api = replace(API, has_check=maybe(0.6), start=rng.choice((1, 3)))
+        file = with_backend(file, "web", "api", api)
+    if maybe(0.5):
+        client = "api" if has_api else "web"
+        database = replace(DATABASE, has_check=maybe(0.7), work=3 * maybe(0.3))
+        file = with_backend(file, client, "db", database)
+        file = changed(file, client, is_impatient=maybe(0.3))
+        if maybe(0.4):
+            job = replace(MIGRATION, depends_on={"db": file[client].depends_on["db"]})
+            waits = {**file[client].depends_on, "migrate": COMPLETED}
+            file = {**changed(file, client, depends_on=waits), "migrate": job}
+        elif maybe(0.5):
+            file = changed(file, client, work=2, database="db", has_check=True)
+    if maybe(0.2):
+        file = {**file, "worker": replace(WORKER, replicas=rng.choice((1, 2)))}
+    if maybe(0.15):
+        file = {**file, "report": replace(JOB, is_cron=True, restart="")}
+    return file
+
+
+class _Writer:
+    """Chooses the owner's next step.
+
+    Attributes:
+        sound: the newest file without a mistake, from which the next edit starts.
+    """
+
+    def __init__(self, owner: Owner) -> None:
+        self._owner, self._rng = owner, owner.rng
+        self.sound = _first_file(self._rng)
+        self._number = 1
+
+    def next_step(self) -> Step:
+        owner, rng, story = self._owner, self._rng, self._owner.story
+        last, now = story.commands[-1], owner.world.truth.now()
+        closed = sorted(story.closed_nodes(now, now))
+        if last.is_held and rng.random() < 0.8:
+            return rng.choice((owner.promote, owner.promote, owner.abort))()
+        if last.verb == "stop" and rng.random() < 0.8:
+            return rng.choice((owner.start, owner.start, self._deploy, self._start_empty))()
+        if closed and rng.random() < 0.4:
+            return owner.activate(closed[0])
+        if rng.random() < 0.6:
+            return self._deploy()
+        name = rng.choice([n for n, s in self.sound.items() if s.kind is not Kind.JOB])
+        steps: list[Callable[[], Step]] = [owner.rollback] * 4
+        steps += [owner.restart, partial(owner.restart, name), owner.stop]
+        if not self.sound[name].volume and not self.sound[name].owner:
+            steps.append(partial(owner.scale, name, rng.randint(1, 3)))
+        if len(owner.world.hosts) > 1 and not closed:
+            node = rng.choice(list(owner.world.hosts))
+            steps += [partial(owner.drain, node)] * 2 + [partial(owner.pause, node)]
+        return rng.choice(steps)()
+
+    async def _start_empty(self) -> None:
+        await self._owner.remove_volumes()
+        await self._owner.deploy(self.sound, "--remove-orphans")
+
+    def _deploy(self) -> Step:
+        rng, before = self._rng, self.sound
+        for _ in range(rng.choice((1, 1, 2))):
+            self._number += 1
+            self.sound = rng.choice(list(self._edits(self.sound)))
+        file = self._with_mistake(self.sound) if rng.random() < 0.25 else self.sound
+        has_data = any(service.volume for service in before.values())
+        flags = ["--remove-orphans"] * (has_data or rng.random() < 0.8)
+        flags += rng.choice([[]] * 7 + [["--no-canary"]] * 2 + [["--preview"]])
+        return self._owner.deploy(file, *flags, dry_run=rng.random() < 0.3)
+
+    def _with_mistake(self, file: File) -> File:
+        self._number += 1
+        name = self._rng.choice([name for name, service in file.items() if not service.owner])
+        flaws = [Flaw.CRASHES] * 3
+        if file[name].kind is Kind.SERVER:
+            flaws += [Flaw.ERRORS, Flaw.ERRORS, Flaw.MAINTENANCE]
+            flaws += [Flaw.NO_NETWORK] * bool(
+                file[name].needs and not file[name].is_impatient and not file[name].database
+            )
+            flaws += [Flaw.WRONG_PORT] * bool(file[name].domain)
+        return changed(file, name, release=self._number, flaw=self._rng.choice(flaws))
+
+    def _edits(self, file: File) -> Iterator[File]:
+        """Yield the edits of one service that leave the file without a mistake."""
+        rng, number = self._rng, self._number
+        name = rng.choice(list(file))
+        service = file[name]
+        slow = (
+            rng.choice((2, 2, 20))
+            if service.work and service.kind is not Kind.DATABASE
+            else service.work
+        )
+        yield from [released(file, name, release=number, work=slow)] * 2
+        yield changed(file, name, variable=number)
+        if service.kind is Kind.JOB:
+            return
+        is_called = any(name in other.depends_on for other in file.values())
+        if not service.urls and not service.volume and not service.depends_on:
+            yield without(file, name)
+        if service.owner:
+            return
+        yield project.renamed(file, name, f"{service.image}{number}")
+        if service.kind is Kind.WORKER:
+            return
+        if is_called:
+            yield project.moved_to_network(file, name, f"net{number}")
+            yield project.with_alias(file, name, f"alias{number}")
+        else:
+            yield released(file, name, release=number, port=8000 + number)
+        if service.kind is Kind.SERVER:
+            yield from self._edits_of_server(file, name)
+
+    def _edits_of_server(self, file: File, name: str) -> Iterator[File]:
+        rng, number, service = self._rng, self._number, file[name]
+        has_sidecar = SIDECAR in service.needs
+        cache = replace(API, image=f"cache{number}", has_check=rng.random() < 0.5)
+        yield with_backend(file, name, cache.image, cache)
+        if not service.has_check:
+            yield changed(file, name, has_check=True)
+        if service.domain and service.port == BACKEND_PORT:
+            yield project.behind_proxy(file, name, f"edge{number}")
+        if service.domain:
+            yield changed(file, name, domain=f"www{number}.test")
+        if service.volume or has_sidecar:
+            return
+        yield changed(file, name, replicas=rng.choice((0, 1, 2, 2)))
+        yield changed(file, name, node=rng.choice(("", *self._owner.world.hosts)))
+        yield changed(file, name, order=rng.choice(("stop-first", "start-first")))
+        if service.replicas == 1 and "side" not in file:
+            yield project.with_sidecar(file, name)

@@ -1,0 +1,145 @@
+"""Rule 1: exit 0 means that the app works, and what was skipped or not checked is said."""
+
+from collections.abc import Iterator
+
+from tests.simulation.lifecycle.project import is_sound
+from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story, word
+from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply
+
+Findings = Iterator[tuple[str, str]]
+"""Kinds of failures, each with a sentence whose subject is the command."""
+
+
+def check(story: Story) -> Iterator[Failure]:
+    for command in story.commands:
+        is_whole = not story.faults_in(command.began, command.ended)
+        if is_whole and command.says("^Retrying: |internal error"):
+            yield Failure(1, "request-breaks-off", command.began, f"`{command}` hits an error")
+    for command in story.commands_of("deploy", "rollback", "promote"):
+        checks = [_canary_without_evidence, _reachable_with_errors]
+        if command.file is not None and command.exit_code == 0 and not command.is_held:
+            checks += [_other_releases, _errors, _sidecars, _connections, _missing_canaries]
+        if command.verb == "deploy" and command.exit_code == 1:
+            checks += [_failed_without_reason]
+        at = min(command.ended, story.ended)
+        for findings in checks:
+            for kind, sentence in findings(story, command):
+                yield Failure(1, kind, at, f"`{command}` {sentence}")
+
+
+def _results(story: Story, command: Command) -> Iterator[tuple[str, str, list[Reply]]]:
+    """Yield each service and URL with the replies after a command, if nothing interferes."""
+    period = command.ended, command.ended + AFTERWARDS
+    if story.changes(*period) == [command] and not story.has_broken_node(*period):
+        for name, service in command.file.items():
+            for url in service.urls:
+                yield name, url, story.replies(url, *period)
+
+
+def _other_releases(story: Story, command: Command) -> Findings:
+    """Each URL is answered by the service and release that the file names.
+
+    A paused or drained node may keep its old task.
+    """
+    closed = story.closed_nodes(command.began, command.ended)
+    for name, url, replies in _results(story, command):
+        answered = [reply.path[0] for reply in replies if reply.path]
+        wanted = name, command.file[name].release
+        others = [run for run in answered if (run.service, run.program.release) != wanted]
+        if run := next((run for run in others if run.node not in closed), None):
+            kind = "old-release-answers" if run.service == name else "other-service-answers"
+            yield kind, f"exited with 0, but {url} is answered by {run}"
+        if replies and not answered and not closed:
+            yield "url-not-answered", f"exited with 0, but {url} gives {replies[-1]}"
+
+
+def _errors(story: Story, command: Command) -> Findings:
+    """A URL that worked does not keep answering 500, unless the owner wants no judgement."""
+    if "--no-canary" in command.flags or not story.is_undisturbed(command):
+        return
+    for name, url, replies in _results(story, command):
+        has_errors = replies and all(reply.status == 500 for reply in replies)
+        is_judged = command.file[name].is_judged and not url.startswith(":")
+        if has_errors and is_judged and story.worked_before(command, url):
+            yield "url-keeps-answering-500", f"exited with 0, but {url} gives {replies[-1]}"
+
+
+def _sidecars(story: Story, command: Command) -> Findings:
+    """A replica has its sidecar, or the command warns of that."""
+    sidecars = [name for name, service in command.file.items() if service.owner]
+    if not any(command.says("^warning", word(name)) for name in sidecars):
+        for _, url, replies in _results(story, command):
+            if reply := next((r for r in replies if r.miss is Miss.NO_SIDECAR), None):
+                yield "missing-sidecar-not-said", f"exited with 0, but {url} gives {reply}"
+
+
+def _connections(story: Story, command: Command) -> Findings:
+    """New tasks reach the services with which the file gives them a network.
+
+    While Shoal is stopped on a node, that holds for what a task needs and its old one reached.
+    """
+    faults = story.faults_in(command.began, command.ended)
+    if not story.is_alone(command) or any(fault.began > command.began for fault in faults):
+        return
+    reached = {(c.client.service, c.name) for c in command.connections_before if c.reply.is_ok}
+    for client, name, reply in command.connections:
+        if client.began < command.began or client.program.flaw is Flaw.NO_NETWORK:
+            continue
+        is_needed = name in client.program.needs and (client.service, name) in reached
+        if faults and is_needed and reply.miss is Miss.NO_WAY_BACK:
+            yield "stopped-node-cuts-off-new-task", f"exited with 0; {client} gets {reply}"
+        if not faults and reply.miss in (Miss.UNKNOWN_NAME, Miss.NO_WAY_BACK):
+            yield "new-task-cannot-connect", f"exited with 0, but {client} gets {reply}"
+
+
+def _missing_canaries(story: Story, command: Command) -> Findings:
+    """If a deploy gives a service with a domain a new image without a canary, it says so."""
+    is_expected = command.verb == "deploy" and "--no-canary" not in command.flags
+    if not is_expected or command.says("canary") or not story.is_undisturbed(command):
+        return
+    for name, service in command.file.items():
+        before = story.replies(service.domain, command.began - 1, command.began)
+        old = [reply.path[0] for reply in before if reply.is_ok]
+        is_updated = any(
+            r.service == name and r.program.release != service.release for r in old
+        )
+        if is_updated and service.is_judged:
+            yield "missing-canary-not-said", f"gave {name} no canary, and did not say so"
+
+
+def _canary_without_evidence(_story: Story, command: Command) -> Findings:
+    if command.says("no harm seen", "all failed"):
+        yield "canary-passes-without-evidence", "saw no harm in probes that all failed"
+
+
+def _reachable_with_errors(story: Story, command: Command) -> Findings:
+    """`Reachable` is never said of a service that answers with a 5xx."""
+    for line in command.lines:
+        name = line.subject.removeprefix("address ")
+        service = (command.file or {}).get(name)
+        if (
+            line.state == "Reachable"
+            and service
+            and not story.has_broken_node(line.at, line.at)
+        ):
+            replies = story.replies(service.domain, line.at - AFTERWARDS, line.at + 1)
+            if len(replies) > AFTERWARDS and all(reply.status >= 500 for reply in replies):
+                yield "reachable-said-of-5xx", f"calls {name} reachable: {replies[-1]}"
+
+
+def _failed_without_reason(story: Story, command: Command) -> Findings:
+    """A file without a mistake is deployed, if the cluster is whole. No gap fails a deploy."""
+    file = command.file
+    has_orphans = any(old.keys() - file.keys() for old in story.files(command.began))
+    if has_orphans and "--remove-orphans" not in command.flags:
+        return  # an orphan may hold a port or a volume
+    if not is_sound(file) or not story.is_undisturbed(command):
+        return
+    during = [run for run in story.runs if command.began <= run.began <= command.ended]
+    failed = [run for run in during if run.service in command.rolled_back]
+    kind = "sound-deploy-fails"
+    if any(run.program.is_impatient and run.exit_code == 1 for run in failed):
+        kind = "waiting-client-rolled-back"
+    elif any(run.is_canary and SIDECAR in run.program.needs for run in failed):
+        kind = "canary-without-sidecar"
+    yield kind, f"failed, although the file has no mistake: {command.result}"

@@ -1,0 +1,115 @@
+"""Rule 4: a job runs as often as its owner expects, and a service stays a service."""
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import combinations
+
+from tests.simulation.lifecycle.project import COMPLETED, HEALTHY
+from tests.simulation.lifecycle.story import AFTERWARDS, RELEASES, Failure, Story, word
+from tests.simulation.releases.seen import End, Kind, Run
+
+SILENT_HOSTS = ("power cut", "reboot", "partition")
+"""The faults during which a host does not answer."""
+
+
+def check(story: Story) -> Iterator[Failure]:
+    jobs = [run for run in story.runs if run.program.kind is Kind.JOB]
+    yield from _at_once(story, jobs)
+    yield from _each_minute(story, jobs)
+    yield from _after_giving_up(story, jobs)
+    yield from _dependencies(story)
+    yield from _emptied_databases(story)
+    yield from _workers(story)
+
+
+def _at_once(story: Story, jobs: list[Run]) -> Iterator[Failure]:
+    """A job has one run at a time while its host answers."""
+    for first, second in combinations(jobs, 2):
+        if first.service == second.service and first.runs_at(second.began):
+            faults = story.faults_in(first.began, second.began)
+            if not any(fault.kind in SILENT_HOSTS for fault in faults):
+                kind = "job-doubled-by-lost-daemons" if faults else "job-runs-twice-at-once"
+                yield Failure(4, kind, second.began, f"{second} starts beside {first}")
+
+
+def _each_minute(story: Story, jobs: list[Run]) -> Iterator[Failure]:
+    """A cron job runs to its end once for each scheduled time. Its schedule is each minute."""
+    counts = Counter[tuple[str, int]]()
+    for run in jobs:
+        minute = int(run.began // 60)
+        is_cron = story.ever(run.service, run.began, lambda s: s.is_cron and not s.restart)
+        if is_cron and run.end is End.EXITED and not story.faults_in(60 * minute, run.began):
+            counts[run.service, minute] += 1
+            # A missed time may be made up for, and a command may ask for another run.
+            if counts[run.service, minute] == 3 + len(story.changes(60 * minute, run.began)):
+                kind = "failed-cron-run-repeats" if run.exit_code else "cron-run-repeats"
+                yield Failure(4, kind, run.began, f"{run} is one run too many in its minute")
+
+
+def _after_giving_up(story: Story, jobs: list[Run]) -> Iterator[Failure]:
+    """A job that its deploy gave up on does not start later, unless the owner is told."""
+    for command in story.commands_of("deploy"):
+        if command.exit_code != 1 or command.says("goes on by itself|is unknown"):
+            continue
+        for run in jobs:
+            is_late = run.began > command.ended + AFTERWARDS
+            is_own = is_late and story.changes(command.began, run.began) == [command]
+            service = command.file.get(run.service)
+            if is_own and service and not service.is_cron:
+                is_told = command.says(word(run.service), "repeat")
+                if not is_told and not story.faults_in(command.began, run.began):
+                    kind = "failed-job-repeats" if service.flaw else "job-starts-after-failure"
+                    yield Failure(4, kind, run.began, f"{run} starts after `{command}` failed")
+                    break
+
+
+def _dependencies(story: Story) -> Iterator[Failure]:
+    """A command starts a service that did not run only after its dependencies."""
+    for command in story.commands_of("deploy", "start"):
+        files = story.files(command.began)
+        is_clear = command.verb == "deploy" or all(file == files[0] for file in files)
+        if not files or not is_clear or not story.is_undisturbed(command):
+            continue
+        for name, service in files[-1].items():
+            runs = [run for run in story.runs_of(name) if run.ended > command.began]
+            if service.is_cron or not runs or not command.began < runs[0].began < command.ended:
+                continue
+            for needed, condition in service.depends_on.items():
+                if not any(_meets(r, condition, runs[0].began) for r in story.runs_of(needed)):
+                    sentence = f"`{command}` starts {runs[0]} before {needed} is {condition}"
+                    yield Failure(4, "starts-before-dependency", runs[0].began, sentence)
+
+
+def _meets(run: Run, condition: str, time: float) -> bool:
+    if condition == COMPLETED:
+        return run.ended <= time and run.end is End.EXITED and not run.exit_code
+    return run.listens_at(time) if condition == HEALTHY else run.began <= time
+
+
+def _emptied_databases(story: Story) -> Iterator[Failure]:
+    """After exit 0, a migration that a service awaits has run on the present data."""
+    for command in story.commands_of("deploy"):
+        if command.exit_code != 0 or command.is_held or not story.is_undisturbed(command):
+            continue
+        file = command.file
+        awaited = {n for s in file.values() for n, c in s.depends_on.items() if c == COMPLETED}
+        for job in (file[name] for name in sorted(awaited) if file[name].migrates):
+            for volume in story.volumes:
+                is_new = command.began <= volume.created <= command.ended
+                is_its = volume.name.endswith(f"_{file[job.database].volume}")
+                if is_new and is_its and not volume.schema_at(command.ended):
+                    sentence = f"`{command}` exited with 0, and left {volume.name} unmigrated"
+                    yield Failure(4, "no-migration-on-empty-data", command.ended, sentence)
+
+
+def _workers(story: Story) -> Iterator[Failure]:
+    """A replica that exits with 0 while others run does not turn its service into a job."""
+    for command in story.commands_of("scale", *RELEASES):
+        for name in {run.service for run in story.runs if run.program.recycles}:
+            runs = story.runs_of(name)
+            has_exited = any(r.end is End.EXITED and r.ended < command.began for r in runs)
+            others_work = any(run.runs_at(command.began) for run in runs)
+            is_refused = command.exit_code == 1 and command.says(word(name), "job")
+            if has_exited and others_work and is_refused:
+                sentence = f"`{command}` takes {name} for a job: {command.result}"
+                yield Failure(4, "workers-become-a-job", command.ended, sentence)

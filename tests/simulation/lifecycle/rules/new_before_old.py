@@ -1,0 +1,254 @@
+"""Rule 2: a URL that has worked loses no request, unless something in `EXCUSES` allows it."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from tests.simulation.lifecycle.story import (
+    AFTERWARDS,
+    RECOVERY,
+    RELEASES,
+    Command,
+    Failure,
+    Story,
+    announced_in,
+    word,
+)
+from tests.simulation.releases.seen import Flaw, Miss, Reply, Visit
+
+PAUSE = 5.0
+"""Failed requests belong to one outage unless so many seconds lie between them."""
+REPAIR = 15.0
+"""How long after a failed deploy the old release must work again."""
+
+
+@dataclass
+class Outage:
+    """Failed requests in a row. It is judged by the first one.
+
+    Attributes:
+        before: the last good reply.
+    """
+
+    story: Story
+    before: Reply
+    visits: list[Visit]
+
+    def __str__(self) -> str:
+        first = self.visits[0]
+        return f"{first.url} lost {len(self.visits)} requests, the first with {first.reply}"
+
+    @property
+    def began(self) -> float:
+        return self.visits[0].answered
+
+    @property
+    def url(self) -> str:
+        return self.visits[0].url
+
+    @property
+    def reply(self) -> Reply:
+        return self.visits[0].reply
+
+    @property
+    def lost(self) -> str:
+        """The service that has answered before, where the request now ends."""
+        if self.reply.missed is not None:
+            return self.reply.missed.service
+        path = self.before.path
+        return path[min(len(self.reply.path), len(path) - 1)].service
+
+    @property
+    def services(self) -> set[str]:
+        """The services that took part in the URL's requests before, or do so now."""
+        runs = (*self.before.path, *self.reply.path)
+        file = self.story.files(self.began)[-1]
+        named = (n for n, s in file.items() if self.url in s.urls or self.reply.name == n)
+        return {self.lost, *named, *(run.service for run in runs)}
+
+    @property
+    def stops_first(self) -> bool:
+        """Whether two tasks of the lost service cannot run side by side."""
+        return self.story.ever(self.lost, self.began, lambda service: service.stops_first)
+
+    def commands(self, *verbs: str) -> list[Command]:
+        """Return the commands that run at its beginning, or have just ended."""
+        recent = self.story.changes(self.visits[0].sent - AFTERWARDS, self.began)
+        return [command for command in recent if command.verb in verbs]
+
+
+def check(story: Story) -> Iterator[Failure]:
+    for outage in _outages(story):
+        if not any(excuse(outage) for excuse in EXCUSES):
+            yield Failure(2, _kind_of(outage), outage.began, str(outage))
+    for command in story.commands_of("deploy"):
+        yield from _stays_down(story, command)
+        yield from _dry_run(story, command)
+
+
+def _outages(story: Story) -> Iterator[Outage]:
+    for url in story.urls():
+        good, outage = None, None
+        for visit in (visit for visit in story.visits if visit.url == url):
+            if visit.reply.is_ok:
+                good = visit.reply
+            elif outage and (not good or visit.sent < outage.visits[-1].answered + PAUSE):
+                outage.visits.append(visit)
+                good = None
+            elif good:
+                yield from filter(None, [outage])
+                good, outage = None, Outage(story, good, [visit])
+        yield from filter(None, [outage])
+
+
+# -- what the rule allows
+
+
+def _node_is_broken(outage: Outage) -> bool:
+    return outage.story.has_broken_node(outage.visits[0].sent, outage.began)
+
+
+def _gap_was_announced(outage: Outage) -> bool:
+    """An automatic rollback is part of its deploy, and a promotion of the one that was held."""
+    commands = outage.commands(*RELEASES, "restart", "drain")
+    if outage.commands("promote", "abort"):
+        commands += outage.story.commands_of("deploy", until=outage.began)[-1:]
+    return any(command.announced(outage.began) & outage.services for command in commands)
+
+
+def _owner_has_stopped_it(outage: Outage) -> bool:
+    """A stop lasts until a later command has started all services."""
+    story = outage.story
+    for stop in story.commands_of("stop", until=outage.began)[-1:]:
+        starts = story.commands_of("start", "deploy", "rollback")
+        ends = (c.ended for c in starts if c.began > stop.ended and c.exit_code == 0)
+        return outage.began <= min(ends, default=outage.began) + AFTERWARDS
+    return False
+
+
+def _owner_has_dropped_the_url(outage: Outage) -> bool:
+    """A rollback, or an earlier command that is still at work, may drop it too."""
+    files = outage.story.files(outage.began)
+    if not outage.commands("rollback", "abort"):
+        files = [files[-1], *filter(None, (c.file for c in outage.commands(*RELEASES)))]
+    return any(all(outage.url not in s.urls for s in file.values()) for file in files)
+
+
+def _program_is_at_fault(outage: Outage) -> bool:
+    """Shoal cannot know of a mistake in a program that listens, before it gets requests."""
+    culprit = outage.reply.missed or next(reversed(outage.reply.path), None)
+    flaws = (Flaw.ERRORS, Flaw.MAINTENANCE, Flaw.NO_NETWORK, Flaw.WRONG_PORT)
+    is_cut_off = outage.story.ever(
+        outage.lost, outage.began, lambda s: s.flaw is Flaw.NO_NETWORK
+    )
+    return (culprit is not None and culprit.program.flaw in flaws) or is_cut_off
+
+
+def _only_successor_is_broken(outage: Outage) -> bool:
+    """If the old task must stop first, a broken new one causes a gap that no plan foresees."""
+    runs = (run for name in outage.services for run in outage.story.runs_of(name))
+    broken = (run for run in runs if run.program.flaw)
+    is_near = any(run.began - PAUSE <= outage.began <= run.ended + PAUSE for run in broken)
+    return outage.stops_first and is_near
+
+
+def _new_backend_is_starting(outage: Outage) -> bool:
+    """As in Compose, a service with no health check and no predecessor counts as started."""
+    run = outage.reply.missed
+    if outage.reply.miss is not Miss.NOT_LISTENING or not outage.reply.name or run.has_check:
+        return False
+    return not any(
+        old.listens_at(run.began - PAUSE) for old in outage.story.runs_of(run.service)
+    )
+
+
+def _sidecar_is_not_scaled(outage: Outage) -> bool:
+    """A sidecar has one replica by default. Rule 1 checks that the owner is told."""
+    return outage.reply.miss is Miss.NO_SIDECAR and outage.reply.path[-1].slot != 1
+
+
+def _restart_must_stop_first(outage: Outage) -> bool:
+    return outage.stops_first and bool(outage.commands("restart"))
+
+
+def _task_cannot_leave_its_node(outage: Outage) -> bool:
+    """A drain stops tasks that cannot move, and moves a single stop-first task with a gap."""
+    story = outage.story
+    closed = story.closed_nodes(outage.began - RECOVERY, outage.began)
+    runs = [r for r in story.runs_of(outage.lost) if r.runs_at(outage.began - PAUSE)]
+    is_pinned = story.ever(outage.lost, outage.began, lambda s: s.volume or s.node)
+    has_nowhere_to_go = len(story.closed_nodes(outage.began, outage.began)) == story.nodes
+    is_single = outage.stops_first and len(runs) <= 1
+    return bool(closed) and (is_pinned or has_nowhere_to_go or is_single)
+
+
+EXCUSES = (
+    _node_is_broken,
+    _gap_was_announced,
+    _owner_has_stopped_it,
+    _owner_has_dropped_the_url,
+    _program_is_at_fault,
+    _only_successor_is_broken,
+    _new_backend_is_starting,
+    _sidecar_is_not_scaled,
+    _restart_must_stop_first,
+    _task_cannot_leave_its_node,
+)
+
+
+# -- the kinds of lost requests
+
+
+def _kind_of(outage: Outage) -> str:
+    story, lost, miss = outage.story, outage.lost, outage.reply.miss
+    files = story.files(outage.began)
+    modes = {not file[lost].replicas for file in files[-2:] if lost in file}
+    still_listens = any(run.listens_at(outage.began) for run in story.runs_of(lost))
+    is_of_ingress = not outage.reply.path
+    symptoms = {
+        "drain-stops-all-replicas": not outage.commands(*RELEASES, "restart")
+        and story.closed_nodes(outage.began, outage.began),
+        "task-serves-without-sidecar": miss is Miss.NO_SIDECAR,
+        "dropped-service-goes-first": lost not in files[-1],
+        "route-moves-too-early": is_of_ingress
+        and lost in files[-1]
+        and outage.url not in files[-1][lost].urls,
+        "mode-change-not-announced": len(modes) > 1,
+        "old-task-gets-new-port": is_of_ingress and miss is Miss.OTHER_PORT,
+        "old-client-loses-backend": miss in (Miss.UNKNOWN_NAME, Miss.NO_TASK) and still_listens,
+        "gap-not-announced": outage.stops_first,
+        "replaced-before-successor-listens": miss is Miss.NOT_LISTENING,
+    }
+    return next((kind for kind, fits in symptoms.items() if fits), "lost-request")
+
+
+# -- failed deploys, and dry runs
+
+
+def _stays_down(story: Story, command: Command) -> Iterator[Failure]:
+    """After a failed deploy the old release works again, or the command says otherwise."""
+    until = command.ended + REPAIR
+    if command.exit_code != 1 or not story.is_undisturbed(command, REPAIR):
+        return
+    for url in filter(lambda url: story.worked_before(command, url), story.urls()):
+        replies = story.replies(url, until - AFTERWARDS, until)
+        if not replies or any(reply.is_ok for reply in replies):
+            continue
+        (before,) = story.replies(url, command.began - AFTERWARDS, command.began)[-1:]
+        outage = Outage(story, before, [Visit(url, "", until, until, replies[-1])])
+        if _program_is_at_fault(outage) or _owner_has_dropped_the_url(outage):
+            continue
+        is_paused = story.ever(outage.lost, until, lambda service: service.order)
+        is_said = outage.stops_first and command.says(word(outage.lost), "down|reach|keeps run")
+        if not is_paused and not is_said:
+            sentence = f"{REPAIR:g} s after `{command}` failed, {url} gives {replies[-1]}"
+            yield Failure(2, "down-after-failed-deploy", until, sentence)
+
+
+def _dry_run(story: Story, command: Command) -> Iterator[Failure]:
+    """A dry run shows the gaps that the deploy then announces."""
+    if command.dry_run is not None and story.is_undisturbed(command):
+        for name in sorted(
+            command.announced(command.began + 1) - announced_in(command.dry_run)
+        ):
+            sentence = f"the dry run of `{command}` lacks the gap of {name}"
+            yield Failure(2, "gap-not-in-dry-run", command.began, sentence)

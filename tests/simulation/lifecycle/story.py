@@ -1,0 +1,192 @@
+"""All that the checks know: the owner's commands, the faults, and what everyone has seen."""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import NamedTuple
+
+from tests.simulation.lifecycle.project import File, Service
+from tests.simulation.releases.seen import Reply, Run, Visit, Volume, Work
+
+RECOVERY = 30.0
+"""For how many seconds after its end a fault may still have effects."""
+AFTERWARDS = 4.0
+"""For how many seconds after a command the visits show its result."""
+RELEASES = ("deploy", "rollback", "promote", "abort")
+NEW_LEADER = "new leader"
+_DOWNTIME = re.compile(r"warning: downtime: service ([\w-]+): ")
+
+
+class Failure(NamedTuple):
+    """A breach of a rule. All failures of one `kind` have the same symptom."""
+
+    rule: int
+    kind: str
+    at: float
+    sentence: str
+
+    def __str__(self) -> str:
+        return f"rule {self.rule}, {self.kind}, at {self.at:.1f}: {self.sentence}"
+
+
+class Line(NamedTuple):
+    """A progress line with a `subject` such as `service web`, or a notice without one."""
+
+    at: float
+    text: str
+    subject: str = ""
+    state: str = ""
+    is_done: bool = False
+
+    def __str__(self) -> str:
+        return "  ".join(filter(None, (self.subject, self.state, self.text)))
+
+
+class Connection(NamedTuple):
+    """A program's attempt to connect to a name."""
+
+    client: Run
+    name: str
+    reply: Reply
+
+
+@dataclass(eq=False)
+class Command:
+    """A command in a terminal of its own. The owner never interrupts one.
+
+    Attributes:
+        target: the service, node or volume that it names.
+        file: of a deploy or promotion; of a rollback, the one that its result shows, if any.
+        dry_run: the notices of `--dry-run` just before it, if the owner asked for those.
+        result: its last words: the summary, and the failures or the error.
+        rolled_back: the services of which it says that they were rolled back.
+        connections_before, connections: as tried by the running programs at its start and end.
+    """
+
+    verb: str
+    began: float
+    target: str = ""
+    flags: tuple[str, ...] = ()
+    file: File | None = None
+    dry_run: list[str] | None = None
+    lines: list[Line] = field(default_factory=list)
+    ended: float = inf
+    exit_code: int | None = None
+    result: str = ""
+    is_held: bool = False
+    rolled_back: tuple[str, ...] = ()
+    connections_before: Sequence[Connection] = ()
+    connections: Sequence[Connection] = ()
+
+    def __str__(self) -> str:
+        return " ".join(filter(None, (self.verb, self.target, *self.flags)))
+
+    def notices(self, until: float = inf) -> list[str]:
+        return [line.text for line in self.lines if not line.subject and line.at <= until]
+
+    def says(self, *patterns: str, until: float = inf) -> bool:
+        """Whether one line, or the result, matches all patterns."""
+        texts = [str(line) for line in self.lines if line.at <= until]
+        texts += [self.result] * (self.ended <= until)
+        return any(all(re.search(p, text, re.IGNORECASE) for p in patterns) for text in texts)
+
+    def announced(self, until: float = inf) -> set[str]:
+        """Return the services whose downtime it has announced."""
+        return announced_in(self.notices(until))
+
+
+def announced_in(notices: Sequence[str]) -> set[str]:
+    return {match[1] for match in map(_DOWNTIME.match, notices) if match}
+
+
+def word(name: str) -> str:
+    """Return a pattern for a service's name, with or without its app."""
+    return rf"(?<![a-z0-9-]){re.escape(name)}(?![a-z0-9])"
+
+
+@dataclass(eq=False)
+class Fault:
+    kind: str
+    node: str
+    began: float
+    ended: float = inf
+
+
+@dataclass
+class Story:
+    """The records of one history, each list in the order of time."""
+
+    nodes: int
+    runs: list[Run]
+    volumes: list[Volume]
+    visits: list[Visit]
+    commands: list[Command] = field(default_factory=list)
+    faults: list[Fault] = field(default_factory=list)
+    ended: float = inf
+
+    # -- the owner
+
+    def commands_of(self, *verbs: str, until: float = inf) -> list[Command]:
+        return [c for c in self.commands if c.verb in verbs and c.began <= until]
+
+    def changes(self, since: float, until: float) -> list[Command]:
+        """Return the commands that may change something and run at some time in a period."""
+        running = (c for c in self.commands if c.began <= until and c.ended >= since)
+        return [command for command in running if command.verb != "status"]
+
+    def is_alone(self, command: Command, afterwards: float = 0.0) -> bool:
+        return self.changes(command.began, command.ended + afterwards) == [command]
+
+    def files(self, until: float) -> list[File]:
+        """Return the files that the owner has asked for so far, oldest first."""
+        return [c.file for c in self.commands if c.file is not None and c.began <= until]
+
+    def ever(self, name: str, until: float, has: Callable[[Service], object]) -> bool:
+        """Whether a service has had a property in any file so far, and so may still have it."""
+        return any(name in file and has(file[name]) for file in self.files(until))
+
+    def closed_nodes(self, since: float, until: float) -> set[str]:
+        """Return the nodes that are drained or paused at some time in a period."""
+        closed: set[str] = set()
+        for command in self.commands_of("drain", "pause", "activate", until=until):
+            if command.verb != "activate":
+                closed.add(command.target)
+            elif command.exit_code == 0 and command.ended < since:
+                closed.discard(command.target)
+        return closed
+
+    # -- faults
+
+    def faults_in(self, since: float, until: float) -> list[Fault]:
+        """Return the faults that may have an effect in a period."""
+        return [f for f in self.faults if f.began <= until and since <= f.ended + RECOVERY]
+
+    def has_broken_node(self, since: float, until: float) -> bool:
+        """A new leader excuses nothing: it continues what the old one began."""
+        return any(fault.kind != NEW_LEADER for fault in self.faults_in(since, until))
+
+    def is_undisturbed(self, command: Command, afterwards: float = 0.0) -> bool:
+        """Whether a command has a whole cluster for itself."""
+        period = command.began, command.ended + afterwards
+        is_whole = not self.has_broken_node(*period) and not self.closed_nodes(*period)
+        return is_whole and self.is_alone(command, afterwards) and period[1] <= self.ended
+
+    # -- programs and visitors
+
+    def runs_of(self, service: str) -> list[Run]:
+        return [run for run in self.runs if run.service == service]
+
+    def works(self) -> Iterator[tuple[Volume, Work]]:
+        return ((volume, work) for volume in self.volumes for work in volume.works)
+
+    def urls(self) -> list[str]:
+        return list(dict.fromkeys(visit.url for visit in self.visits))
+
+    def replies(self, url: str, since: float, until: float) -> list[Reply]:
+        visits = (visit for visit in self.visits if visit.url == url)
+        return [v.reply for v in visits if since <= v.sent and v.answered <= until]
+
+    def worked_before(self, command: Command, url: str) -> bool:
+        replies = self.replies(url, command.began - AFTERWARDS / 2, command.began)
+        return bool(replies) and all(reply.is_ok for reply in replies)
