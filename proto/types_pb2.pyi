@@ -1273,7 +1273,7 @@ Global___LocalRestarts: _TypeAlias = LocalRestarts  # noqa: Y015
 
 @_typing.final
 class RoutedPorts(_message.Message):
-    """The ports of a starting task that the ingress routes to."""
+    """The ports that a starting task has to open."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1281,11 +1281,16 @@ class RoutedPorts(_message.Message):
     HOST_ADDRESS_FIELD_NUMBER: _builtins.int
     IN_UPDATE_FIELD_NUMBER: _builtins.int
     LISTENS_WITHIN_FIELD_NUMBER: _builtins.int
+    EXPECTED_FIELD_NUMBER: _builtins.int
+    EXPECTED_WITHIN_FIELD_NUMBER: _builtins.int
     host_address: _builtins.str
     in_update: _builtins.bool
     listens_within: _builtins.int
+    expected_within: _builtins.int
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def expected(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -1293,10 +1298,12 @@ class RoutedPorts(_message.Message):
         host_address: _builtins.str = ...,
         in_update: _builtins.bool = ...,
         listens_within: _builtins.int = ...,
+        expected: _abc.Iterable[_builtins.int] | None = ...,
+        expected_within: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host_address", b"host_address", "in_update", b"in_update", "listens_within", b"listens_within", "ports", b"ports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "expected_within", b"expected_within", "host_address", b"host_address", "in_update", b"in_update", "listens_within", b"listens_within", "ports", b"ports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -33,6 +33,7 @@ from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
@@ -127,6 +128,7 @@ _NOT_LOGGED = (
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
     *(GitBranch, GitLog, GitRiskIDs),
+    ListeningPorts,
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, AppRoutes),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""

@@ -21,8 +21,6 @@ from manager.dispatcher import session_balancing
 from manager.images import copies, prefetch
 from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.dns.events import affects_dns_records, has_dns_records
-from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
-from manager.ingress.handover_records import end_handovers, has_handovers
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
@@ -49,13 +47,11 @@ from manager.store.encryption import Sealer
 from shoal.common.aio.backoff import Backoff
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.access.records import DashboardDomain
-from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.canary.records import Canary
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
-from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
@@ -306,22 +302,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         only_if=affects_addresses,
         batch_seconds=0.5,
     ),
-    Controller(
-        "exposed ports",
-        Scope.LEADER,
-        lambda m, c: ExposedPortsFinder(m.memory, c.commit, m.env.agents).reconcile,
-        woken_by=(Service, Task),
-        only_if=affects_exposed_ports,
-        batch_seconds=0.05,
-    ),
-    Controller(
-        "route handovers",
-        Scope.LEADER,
-        lambda m, c: lambda: end_handovers(m.memory, c.commit),
-        woken_by=(AppRoutes, AppRollout, SpecJournal, Service, Task, Node),
-        only_if=lambda _, view: has_handovers(view),
-        batch_seconds=0.05,
-    ),
+    *ingress_controllers.OF_BACKENDS,
     Controller(
         "autoscaling",
         Scope.LEADER,

@@ -1,8 +1,43 @@
-"""Builds the controllers of certificates, DNS records and the floating IP."""
+"""Builds the controllers of backends, certificates, DNS records and the floating IP."""
 
 from manager.daemon.wiring import ManagerParts
+from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
+from manager.ingress.handover_records import end_handovers, has_handovers
+from manager.ingress.listening_ports import ListeningPortsFinder, affects_listening_ports
 from manager.operations.ingress.floating_ip import FloatingService
-from manager.orchestration.controller_runner import Context, Reconcile
+from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
+from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.ingress.handovers import AppRoutes
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rollouts import AppRollout
+
+OF_BACKENDS: tuple[Controller[ManagerParts], ...] = (
+    Controller(
+        "exposed ports",
+        Scope.LEADER,
+        lambda m, c: ExposedPortsFinder(m.memory, c.commit, m.env.agents).reconcile,
+        woken_by=(Service, Task),
+        only_if=affects_exposed_ports,
+        batch_seconds=0.05,
+    ),
+    Controller(
+        "listening ports",
+        Scope.LEADER,
+        lambda m, c: ListeningPortsFinder(m.memory, c.commit, m.env.ask_agent).reconcile,
+        woken_by=(Task, AppRollout),
+        only_if=affects_listening_ports,
+        batch_seconds=0.02,
+    ),
+    Controller(
+        "route handovers",
+        Scope.LEADER,
+        lambda m, c: lambda: end_handovers(m.memory, c.commit),
+        woken_by=(AppRoutes, AppRollout, SpecJournal, Service, Task, Node),
+        only_if=lambda _, view: has_handovers(view),
+        batch_seconds=0.05,
+    ),
+)
+"""The rows of the controller table that store which tasks and ports get requests."""
 
 
 def issuer(m: ManagerParts, c: Context) -> Reconcile:

@@ -37,6 +37,7 @@ from proto.convert import to_message
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
@@ -156,6 +157,9 @@ class AssignmentSender:
                 self._on_cluster(event)
             case Network() as network if network.spec.ingress:
                 self._on_cluster(event)
+            case ListeningPorts() as record:
+                for service in self._memory.services_of_app(record.id.partition("/")[2]):
+                    self._wake_starting(service)
             case GitGrants():  # tasks carry its logins
                 self._wake_all()
             case _:
@@ -206,12 +210,15 @@ class AssignmentSender:
 
     def _on_cluster(self, event: Event) -> None:
         if isinstance(event.object, Service) and is_sent_with_tasks(event):
-            for task in self._memory.tasks_of_service(event.object.id):
-                session = self._sessions.of(task.node_id) if task.node_id else None
-                if session is not None and task.status.state is TaskState.STARTING:
-                    session.wake()  # its routed ports may have changed
+            self._wake_starting(event.object)
             return
         self._shared = None
+
+    def _wake_starting(self, service: Service) -> None:
+        """Wake the nodes of the tasks whose routed or expected ports may have changed."""
+        for task in self._memory.tasks_of_service(service.id):
+            if task.node_id and task.status.state is TaskState.STARTING:
+                self._wake(task.node_id)
 
     def _end_superseded(self, node: NodeID) -> None:
         """End a node's session if the store no longer lists it as current.

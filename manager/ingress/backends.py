@@ -9,6 +9,7 @@ from manager.ingress.handover import possible_specs, takes_route
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.tasks.slots import comparable_template
 from manager.orchestration.tasks.update_rules import rolls_back
+from manager.state.lifecycle.expected_ports import expected_ports
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.sidecars import task_with_network
 from manager.state.view import View
@@ -140,27 +141,15 @@ def is_routed(view: View, task: Task) -> bool:
 
 
 def routed_ports(view: View, task: Task) -> RoutedPorts | None:
-    """Return the ports that a task must open to count as running; None if none.
-
-    Domains count even while the ingress is off, since the first deploy turns it on only after
-    its tasks run. Traefik labels then do not count: they may be for the user's own Traefik.
-    """
+    """Return the ports that a task must open to count as running; None if none."""
     is_starting = task.wanted and task.status.state < TaskState.RUNNING
     service = view.service(task.service_id) if is_starting else None
     if service is None or is_job(service.spec):
         return None
     service = route_owner(view, service)
-    if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
-        return _any_port(task)
-    routes, ports = routes_of(service.spec), set[int]()
-    for backend in {router.backend for router in routes.routers}:
-        options = routes.backends.get(backend)
-        if options is not None and not options.get("server", {}).get("url"):
-            spec, server = _as_started(service, task, backend, options.get("server", {}))
-            port = server.get("port")
-            ports |= {port} if port else _awaited_by_default(view, spec, task)
-    if not ports:
-        return _any_port(task)
+    if not (ports := route_ports(view, service, task)):
+        expected = expected_ports(view, service, task)
+        return expected if expected and expected.expected else _any_port(task) or expected
     uses_host_network = is_on_host_network(task_with_network(view, task).spec)
     return RoutedPorts(
         ports=tuple(sorted(ports)),
@@ -169,6 +158,24 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         or (service.update is not None and not rolls_back(service))
         or takes_route(view, service),
     )
+
+
+def route_ports(view: View, service: Service, task: Task) -> set[int]:
+    """Return the ports of a task that the service's routes lead to.
+
+    Domains count even while the ingress is off, since the first deploy turns it on only after
+    its tasks run. Traefik labels then do not count: they may be for the user's own Traefik.
+    """
+    if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
+        return set()
+    routes, ports = routes_of(service.spec), set[int]()
+    for backend in {router.backend for router in routes.routers}:
+        options = routes.backends.get(backend)
+        if options is not None and not options.get("server", {}).get("url"):
+            spec, server = _as_started(service, task, backend, options.get("server", {}))
+            port = server.get("port")
+            ports |= {port} if port else _awaited_by_default(view, spec, task)
+    return ports
 
 
 def _awaited_by_default(view: View, spec: ServiceSpec, task: Task) -> set[int]:

@@ -35,6 +35,7 @@ from shoal.model.apps.files.compose_files import ComposeFiles, app_owner, servic
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
@@ -184,6 +185,7 @@ KINDS = (
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(FirstStarts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppRoutes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(ListeningPorts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(VersionBackups, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),

@@ -32,19 +32,24 @@ class TaskNetwork(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The ports that the ingress routes to, which a starting task has to open.
+    """The ports that a starting task has to open: those of its routes, or expected ones.
 
     Attributes:
         ports: see also `shoal.model.ingress.port_readiness.IMAGE_PORT`.
         host_address: where to connect, if the task is on the host's network.
         in_update: an update waits for the task, and fails if the ports stay closed.
         listens_within: without `ports` or a health check, the seconds to wait for any port.
+        expected: the ports that its predecessor listened on, or that it declares. Without a
+            health check, the task waits for them for at most `expected_within` seconds.
     """
 
     ports: tuple[int, ...] = ()
     host_address: str = ""
     in_update: bool = False
     listens_within: int = 0
+    # COMPAT(peer 0.6): Agents before 0.7 know only `listens_within`; later ones prefer these.
+    expected: tuple[int, ...] = ()
+    expected_within: int = 0
 
 
 class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):

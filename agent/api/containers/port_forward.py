@@ -1,4 +1,4 @@
-"""Handles `/containers/ID/forward`: TCP connections to a port, from inside the container."""
+"""Handles `/containers/ID/forward`, which connects to a container's port, and lists those."""
 
 import asyncio
 import socket
@@ -9,26 +9,32 @@ from aiohttp import web
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.network.connections.listening_sockets import tcp_listeners
+from agent.network.connections.listening_sockets import open_ports, tcp_listeners
 from shoal.common.aio.concurrent import alongside
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.port_tunnel import PortTunnel
 from shoal.common.engine_http.router import handles
 from shoal.common.linux.netns import in_namespace
-from shoal.model.api.routes import docker_routes
+from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.formats.wording import first_names
 
 _CONNECT_SECONDS = 60
 _MAX_NAMED = 8
+_MAX_LISTED = 32
 
 
 class ForwardHandlers:
-    """The node's end of `shoal forward`."""
+    """The node's end of `shoal forward`, and of the leader's question for a task's ports."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
+
+    @handles(shoal_routes.LISTENING_PORTS)
+    async def listening_ports(self, call: Call) -> web.StreamResponse:
+        pid = _running_pid(self._engine.find(call.parts["id"]))
+        return call.json(sorted(await asyncio.to_thread(open_ports, pid))[:_MAX_LISTED])
 
     @handles(docker_routes.CONTAINER_FORWARD)
     async def forward(self, call: Call) -> web.StreamResponse:

@@ -1,4 +1,4 @@
-"""Delays ingress traffic to a starting task until its ports accept connections.
+"""Delays the traffic to a starting task until its routed or expected ports are open.
 
 The wait never stops a container: it reports its reason, and the deploy or the update decides.
 Outside an update there is no version to roll back to, so the task runs anyway after a timeout,
@@ -12,8 +12,9 @@ from collections.abc import Callable, Sequence
 import structlog
 
 from agent.engine.container import Container
-from agent.network.connections.listening_sockets import Listener, tcp_listeners
+from agent.network.connections.listening_sockets import Listener, open_ports, tcp_listeners
 from shoal.common.clock import monotonic
+from shoal.model.apps.listening_ports import lasting_ports
 from shoal.model.assignment import RoutedPorts
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.ingress.port_readiness import IMAGE_PORT, closed_port_message, default_port
@@ -73,6 +74,8 @@ class PortWait:
         IP addresses; without any, the ingress cannot reach it.
         """
         routed = self._routed()
+        if routed is not None and routed.expected_within:
+            return await self._has_expected_ports(container, routed)
         if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
             return True
         ports = {_resolved(port, container) for port in routed.ports} - {0}
@@ -105,6 +108,25 @@ class PortWait:
             return False
         _log.warning("task runs with a closed port", container=container.id, reason=message)
         return True
+
+    async def _has_expected_ports(self, container: Container, routed: RoutedPorts) -> bool:
+        """Whether the task listens on all expected ports or on another, or its time is up."""
+        age = self._now() - self._began
+        expected = {_resolved(port, container) for port in routed.expected} - {0}
+        if container.health is not None or (routed.expected and not expected):
+            return True
+        self._shortest_pause = _LISTING_PAUSE
+        found = await asyncio.to_thread(open_ports, container.state.pid)
+        found &= lasting_ports(found | expected)
+        if found and not found < expected:
+            return True
+        if age >= routed.expected_within:
+            _log.info("task runs without its expected ports", container=container.id)
+            return True
+        if expected and age >= _SILENT_SECONDS:
+            limit = f"(for up to {routed.expected_within} s)"
+            self.reason = Why.NOT_LISTENING(f"{min(expected - found)} {limit}").text
+        return False
 
     def _gives_up(
         self, cause: Why, *, is_late: bool, in_update: bool, is_checked: bool

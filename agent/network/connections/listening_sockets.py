@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
+from shoal.model.apps.listening_ports import lasting_ports
 from shoal.model.formats.addresses import host_and_port
 
 _LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
@@ -31,6 +32,13 @@ def tcp_listeners(pid: int) -> list[Listener]:
     return sorted(
         (listener for listener in found if listener.address != _OWN_DNS),
         key=lambda listener: (listener.port, listener.address.packed),
+    )
+
+
+def open_ports(pid: int) -> set[int]:
+    """Return the TCP ports on which other containers can reach a process's namespace."""
+    return lasting_ports(
+        {one.port for one in tcp_listeners(pid) if not one.address.is_loopback}
     )
 
 

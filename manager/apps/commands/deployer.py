@@ -51,6 +51,7 @@ from manager.apps.plan.steps import Action
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.render.target import Target
 from manager.apps.rollout.following import Follower
+from manager.apps.rollout.new_backends import adding_backends
 from manager.apps.rollout.recording import moving_routes, new_rollout, recording
 from manager.apps.rollout.spec_writer import scaling
 from manager.apps.services.spec_entries import container_of
@@ -395,6 +396,7 @@ class Deployer:
             wanted = replace(wanted, timeout=patience)
             changes += recording(self._operations, wanted, plan.work, is_new_version=is_new)
             changes += moving_routes(self._operations, target, plan)
+            changes += adding_backends(self._memory, target, plan)
             changes += entering(self._memory, target.app.name, plan.first_starts, now)
             changes += target.intent.swap.change(self._memory) if target.intent.swap else ()
         if is_all and target.is_manual_edit:

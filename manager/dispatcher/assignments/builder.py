@@ -27,9 +27,10 @@ from manager.ingress.backends import is_routed, routed_ports
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
-from manager.state.serving import is_last_to_stop
+from manager.state.serving import is_deployed_app, is_last_to_stop
 from manager.state.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
+from shoal.model.apps.versions import app_of
 from shoal.model.assignment import (
     AssignedNetwork,
     AssignedTask,
@@ -52,6 +53,7 @@ from shoal.model.defaults import (
     ingress_ports,
     is_host_port,
     is_on_host_network,
+    protocol_of,
     restart_rule,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
@@ -126,22 +128,41 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
         return
     tasks = view.tasks_of_service(service.id)
     serving = [task for task in tasks if is_backend(view, task)]
-    backends = [
-        (address, task.node_id)
-        for task in serving or [task for task in tasks if keeps_published_ports(view, task)]
-        if task.node_id is not None
-        for address in task.status.addresses[:1]
-    ]
+    serving = serving or [task for task in tasks if keeps_published_ports(view, task)]
+    specs = {task.spec_version: task.service_spec for task in serving}
+    is_app = is_deployed_app(view, app_of(service.spec.labels))
     for port in ports:
+        targets = _own_targets(port, specs) if is_app else {}
+        targets = targets or dict.fromkeys(specs, port.target_port)
         yield IngressPort(
             protocol=port.protocol or "tcp",
             published=port.published_port,
             backends=tuple(
-                Backend(address=address, port=port.target_port, node_id=node)
-                for address, node in backends
+                Backend(address=address, port=targets[task.spec_version], node_id=task.node_id)
+                for task in serving
+                if task.node_id is not None and task.spec_version in targets
+                for address in task.status.addresses[:1]
             ),
             local_only=shoal_labels.is_on(service.spec.labels, shoal_labels.LOCAL_ONLY),
         )
+
+
+def _own_targets(port: PortConfig, specs: Mapping[int, ServiceSpec]) -> dict[int, int]:
+    """Return the container port behind a published one, for each spec version that has it.
+
+    An old task keeps the port that it was started with. One that was started without the
+    published port or its target may not listen there.
+    """
+    targets = {}
+    for version, spec in specs.items():
+        for own in ingress_ports(endpoint_of(spec).ports):
+            if protocol_of(own) != protocol_of(port):
+                continue
+            if own.published_port == port.published_port:
+                targets[version] = own.target_port
+            elif own.target_port == port.target_port:
+                targets.setdefault(version, own.target_port)
+    return targets
 
 
 def _used_by(node: NodeID, port: IngressPort) -> IngressPort:

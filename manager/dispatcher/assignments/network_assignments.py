@@ -19,6 +19,7 @@ from manager.dispatcher.assignments.networks import (
     underlay_of,
 )
 from manager.dispatcher.assignments.task_identity import GroupsByApp, TaskIdentities
+from manager.state.lifecycle.expected_ports import listening_of
 from manager.state.serving import (
     is_deployed_app,
     is_down,
@@ -26,6 +27,7 @@ from manager.state.serving import (
     is_wanted_and_starting,
 )
 from manager.state.view import View, has_mesh
+from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import (
@@ -242,14 +244,23 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
             is_same = _visible_of_node(before) == _visible_of_node(after)
             return () if is_same or not view.tasks_of_node(event.object.id) else None
         case AppVersion() | AppOrigin() if before is None or after is None:
-            services = view.services_of_app(event.object.id.split("/")[1])
-            return {
-                network for service in services for network in _networks_of_service(service)
-            }
+            return _networks_of_app(view, event.object.id.split("/")[1])
+        case ListeningPorts() if _new_services(before) != _new_services(after):
+            return _networks_of_app(view, event.object.id.split("/")[1])
         case AnonymousVolumes() if before is None or after is None:
             return _networks_of_service(view.service(ServiceID(event.object.id.split("/")[1])))
         case _:
             return ()
+
+
+def _networks_of_app(view: View, app: str) -> set[NetworkID]:
+    services = view.services_of_app(app)
+    return {network for service in services for network in _networks_of_service(service)}
+
+
+def _new_services(obj: StoredObject | None) -> set[str]:
+    entries = obj.services if isinstance(obj, ListeningPorts) else {}
+    return {name for name, known in entries.items() if known.is_new}
 
 
 def _visible_of_task(obj: StoredObject | None) -> object:
@@ -321,6 +332,9 @@ def _services(
     identities = TaskIdentities(view, network, groups)
     for service in (*named.values(), *listed_for_tasks.values()):
         if is_deployed_app(view, app := app_of(service.spec.labels)):
-            yield identities.added_to(network_service(service, network.id, app), service)
+            listed = network_service(service, network.id, app)
+            if listening_of(view, service.spec).is_new:  # its clients may be ready before it
+                listed = msgspec.structs.replace(listed, holding=True)
+            yield identities.added_to(listed, service)
         else:
             yield network_service(service, network.id)

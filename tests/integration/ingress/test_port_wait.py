@@ -135,6 +135,41 @@ async def test_wait_for_any_port_ends_with_a_listener_a_check_or_its_limit(
     assert await start.is_over(0)
 
 
+@pytest.mark.parametrize(
+    ("expected", "found", "is_ready"),
+    [
+        ((80, 9090), set(), False),
+        ((80, 9090), {9090}, False),
+        ((80, 9090), {80, 9090}, True),
+        ((80,), {8080}, True),  # the release has another port
+        ((80,), {41234}, False),  # a debugger's or an RPC library's
+        ((50051,), {50051}, True),
+        ((), set(), False),  # the old task's ports are not known yet
+        ((), {80}, True),
+        ((IMAGE_PORT,), set(), True),  # the image exposes none
+    ],
+)
+async def test_backend_is_ready_with_the_expected_ports_or_another_one(
+    start: Start, monkeypatch: pytest.MonkeyPatch, expected: tuple, found: set, is_ready: bool
+) -> None:
+    monkeypatch.setattr(port_wait, "open_ports", lambda _: set(found))
+    start.routed = RoutedPorts(expected=expected, expected_within=30)
+    assert await start.is_over(1) is is_ready
+
+
+async def test_wait_for_expected_ports_states_its_limit_and_ends(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(port_wait, "open_ports", lambda _: set())
+    start.routed = RoutedPorts(expected=(80,), expected_within=30, listens_within=30)
+    assert not await start.is_over(29)
+    assert start.wait.reason.startswith("waiting for port 80 (for up to 30 s)")
+    assert parse_cause(start.wait.reason).kind is Why.NOT_LISTENING
+    assert await start.is_over(30, may_start_slowly=True)
+    start.health = Health(status="healthy", is_early=True)
+    assert await start.is_over(0)
+
+
 @pytest.mark.root
 @pytest.mark.parametrize(
     ("listens", "is_local"),

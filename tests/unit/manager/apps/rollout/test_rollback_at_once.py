@@ -329,7 +329,7 @@ async def test_only_tasks_of_such_a_rollback_wait_for_any_port(shop: AppCluster)
 
     def note(events):
         for task in (event.after for event in events if isinstance(event.after, Task)):
-            if ports := routed_ports(shop.memory, task):
+            if (ports := routed_ports(shop.memory, task)) and not ports.expected_within:
                 waits.add(ports.listens_within)
 
     await report_abilities(shop.manager, OWN_CAPABILITIES)

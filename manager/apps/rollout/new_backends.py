@@ -1,0 +1,64 @@
+"""Records the services that a rollout adds to a running app, and their ports. Pure.
+
+The same rollout may update clients that need them. Until such a service is ready, the
+connections to it wait, as during a stop-first update.
+"""
+
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action
+from manager.apps.render.target import Target
+from manager.apps.services.spec_entries import container_of
+from manager.state.keyed_changes import edit
+from manager.state.view import View
+from shoal.model.apps.listening_ports import Listening, ListeningPorts
+from shoal.model.changes import Change
+from shoal.model.defaults import endpoint_of, image_of, is_job, protocol_of
+from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
+from shoal.model.spec.service import ServiceSpec
+
+
+def adding_backends(view: View, target: Target, plan: DeployPlan) -> tuple[Change, ...]:
+    """Return the change that enters the plan's new services. A first deploy has none."""
+    app = plan.version.app
+    new = [s.spec for s in plan.services if s.action is Action.CREATE and not is_job(s.spec)]
+    if not new or not view.services_of_app(app):
+        return ()
+    names = (*target.removed, *(target.deploy.orphans if target.deploy else ()))
+    dropped = [service.spec for service in filter(None, map(view.service_named, names))]
+    entries = {
+        spec.name: Listening(
+            ports=_declared_ports(target, spec),
+            is_new=True,
+            renames=next((old.name for old in dropped if _is_same_program(old, spec)), ""),
+        )
+        for spec in new
+    }
+    record = view.keyed(ListeningPorts, app)
+    return edit(
+        view,
+        ListeningPorts,
+        app,
+        None,
+        services={**(record.services if record else {}), **entries},
+    )
+
+
+def _declared_ports(target: Target, spec: ServiceSpec) -> tuple[int, ...]:
+    """Return at most one port, since a program need not open all that it declares.
+
+    The image's ports count only for its own command: a worker may use a server's image.
+    """
+    service, container = target.app.services.get(spec.name), container_of(spec)
+    ports = {port.target_port for port in endpoint_of(spec).ports if protocol_of(port) == "tcp"}
+    ports |= service.domain_ports or set() if service else set()
+    if ports or container.command or container.args:
+        return (default_port(ports),) if ports else ()
+    return (IMAGE_PORT,)
+
+
+def _is_same_program(old: ServiceSpec, new: ServiceSpec) -> bool:
+    before, after = container_of(old), container_of(new)
+    is_same_command = (before.command, before.args) == (after.command, after.args)
+    return (
+        is_same_command and image_of(old).partition("@")[0] == image_of(new).partition("@")[0]
+    )

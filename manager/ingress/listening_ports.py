@@ -1,0 +1,102 @@
+"""Stores which ports the old tasks of an app's services listen on. Run by the leader.
+
+An old task may run on another node than its successor, so the leader asks its agent when the
+successor is created. The image is pulled and the container started meanwhile.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.ingress.backends import route_ports
+from manager.state.keyed_changes import delete, edit
+from manager.state.lifecycle.expected_ports import listening_of, task_to_ask
+from manager.state.serving import is_wanted_and_running
+from manager.state.view import View
+from manager.store.commit import Commit
+from shoal.common.aio.concurrent import run_by_key
+from shoal.model.api.routes.shoal_routes import LISTENING_PORTS
+from shoal.model.apps.listening_ports import Listening, ListeningPorts
+from shoal.model.apps.versions import app_of
+from shoal.model.changes import Change, Event
+from shoal.model.defaults import endpoint_of, protocol_of
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout
+from shoal.model.states import TaskState
+
+_ASK_SECONDS = 2.0
+
+
+def affects_listening_ports(event: Event, view: View) -> bool:
+    """Whether an app's task is created, or a new service may have become ready."""
+    changed = event.object
+    if isinstance(changed, AppRollout):
+        return not changed.is_running and view.keyed(ListeningPorts, changed.app) is not None
+    if not isinstance(changed, Task) or not app_of(changed.service_spec.labels):
+        return False
+    is_running = changed.status.state is TaskState.RUNNING
+    return event.before is None or (
+        is_running and listening_of(view, changed.service_spec).is_new
+    )
+
+
+class ListeningPortsFinder:
+    """Maintains `ListeningPorts`."""
+
+    def __init__(self, view: View, commit: Commit, ask_agent: AskAgent) -> None:
+        self._view = view
+        self._commit = commit
+        self._queries = NodeQueries(ask_agent, _ASK_SECONDS)
+
+    async def reconcile(self) -> None:
+        asked = [(s, old) for s in self._view.services() if (old := self._old_task(s))]
+        answers = await run_by_key((s.spec.name, self._listening(s, old)) for s, old in asked)
+        apps = {app_of(service.spec.labels) for service, _ in asked}
+        apps |= {record.id.partition("/")[2] for record in self._view.all_keyed(ListeningPorts)}
+        await self._commit.write_decided(
+            "listening ports",
+            lambda: [c for app in sorted(apps) for c in self._changes(app, answers)],
+        )
+
+    def _old_task(self, service: Service) -> Task | None:
+        view = self._view
+        for task in view.tasks_of_service(service.id) if app_of(service.spec.labels) else ():
+            if (old := task_to_ask(view, service, task)) and not route_ports(
+                view, service, task
+            ):
+                return old
+        return None
+
+    async def _listening(self, service: Service, old: Task) -> Listening:
+        """Ask a task's agent. Without an answer, earlier ports or a published one stand in."""
+        ports = None
+        if old.node_id is not None and old.status.container is not None:
+            path = LISTENING_PORTS.path(id=old.status.container.container_id)
+            # COMPAT(peer 0.6): An agent before 0.7 answers 404.
+            ports = await self._queries.read_or_none(old.node_id, path, tuple[int, ...])
+        known = listening_of(self._view, service.spec)
+        if ports is None:
+            published = (p for p in endpoint_of(service.spec).ports if protocol_of(p) == "tcp")
+            ports = known.ports or tuple(port.target_port for port in published)[:1]
+        return replace(known, ports=ports, spec_version=service.spec_version)
+
+    def _changes(self, app: str, answers: dict[str, Listening]) -> Iterator[Change]:
+        view = self._view
+        record, rollout = view.keyed(ListeningPorts, app), view.keyed(AppRollout, app)
+        stored = record.services if record else {}
+        planned = rollout.services if rollout is not None and rollout.is_running else {}
+        entries = {name: known for name, known in stored.items() if name in planned}
+        for service in view.services_of_app(app):
+            name = service.spec.name
+            if (known := answers.get(name) or stored.get(name)) is None:
+                continue
+            has_run = any(map(is_wanted_and_running, view.tasks_of_service(service.id)))
+            if known.is_new and (has_run or name not in planned):
+                known = Listening()  # what it declares is no guess for its successors
+            entries[name] = known
+        entries = {name: known for name, known in entries.items() if known != Listening()}
+        if entries:
+            yield from edit(view, ListeningPorts, app, None, services=entries)
+        else:
+            yield from delete(view, ListeningPorts, app)

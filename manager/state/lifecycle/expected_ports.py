@@ -1,0 +1,113 @@
+"""Decides which ports an app's task must open before it takes over from the old ones. Pure.
+
+This is for tasks without a health check or a route. The wait is short and never fails: a
+release may stop listening on purpose.
+"""
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+from manager.state.serving import is_deployed_app, is_on_down_node
+from manager.state.view import View, creation_order
+from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.listening_ports import LISTEN_SECONDS, Listening, ListeningPorts
+from shoal.model.apps.versions import app_of
+from shoal.model.assignment import RoutedPorts
+from shoal.model.canary.records import is_candidate
+from shoal.model.defaults import is_job, is_on_host_network, update_rule
+from shoal.model.ingress.port_readiness import IMAGE_PORT
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout
+from shoal.model.sidecars import network_owner
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState, UpdateState
+
+_ANSWER_SECONDS = 3
+"""How long a task waits for any port while the leader has yet to ask the old task's node."""
+
+
+def listening_of(view: View, spec: ServiceSpec) -> Listening:
+    record = view.keyed(ListeningPorts, app_of(spec.labels))
+    return record.services.get(spec.name, Listening()) if record else Listening()
+
+
+def is_ready_at_start(spec: ServiceSpec) -> bool:
+    """Whether only its own listeners can show that a server's task is ready."""
+    container = spec.task_template.container_spec
+    check = container.healthcheck if container is not None else None
+    return not (
+        (check is not None and check.test and check.test[0] != "NONE")
+        or is_job(spec)
+        or is_temporary(spec.labels)
+        or is_candidate(spec.labels)
+        or is_on_host_network(spec.task_template)
+        or network_owner(spec)
+    )
+
+
+def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | None:
+    """Return the wait of a starting task; None if it is ready when its process runs."""
+    if not _may_wait(view, task):
+        return None
+    known, is_asking = listening_of(view, service.spec), task_to_ask(view, service, task)
+    seconds = _wait_seconds(view, service)
+    if known.ports and (known.is_new or _takes_over(view, service, task)):
+        # COMPAT(peer 0.6): An agent before 0.7 can only wait for any port.
+        any_port = 0 if IMAGE_PORT in known.ports else seconds
+        return RoutedPorts(
+            expected=known.ports, expected_within=seconds, listens_within=any_port
+        )
+    return RoutedPorts(expected_within=min(seconds, _ANSWER_SECONDS)) if is_asking else None
+
+
+def task_to_ask(view: View, service: Service, task: Task) -> Task | None:
+    """Return the old task whose ports a starting one needs, unless they are known."""
+    if not _may_wait(view, task):
+        return None
+    known = listening_of(view, service.spec)
+    if known.spec_version == service.spec_version:
+        return None
+    old = _predecessors(view, task)
+    if known.is_new and (dropped := view.service_named(known.renames)) is not None:
+        old = (other for other in view.tasks_of_service(dropped.id) if _runs(view, other))
+    return min(old, key=creation_order, default=None)
+
+
+def _may_wait(view: View, task: Task) -> bool:
+    spec = task.service_spec
+    is_starting = task.wanted and task.status.state < TaskState.RUNNING
+    return (
+        is_starting and is_ready_at_start(spec) and is_deployed_app(view, app_of(spec.labels))
+    )
+
+
+def _predecessors(view: View, task: Task) -> Iterator[Task]:
+    """Yield the running tasks that this one replaces, or joins after a change of the spec."""
+    may_have_some = task.spec_version > 1 or task.replaces is not None
+    for other in view.tasks_of_service(task.service_id) if may_have_some else ():
+        is_earlier = other.spec_version < task.spec_version or other.id == task.replaces
+        if is_earlier and _runs(view, other):
+            yield other
+
+
+def _runs(view: View, task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and not is_on_down_node(view, task)
+
+
+def _takes_over(view: View, service: Service, task: Task) -> bool:
+    """Whether old tasks serve meanwhile, or a stop-first update holds the connections.
+
+    A task that has neither, as after a crash or in a stop-first rollback, does not wait.
+    """
+    status = service.update_status
+    is_updating = status is not None and status.state is UpdateState.UPDATING
+    return is_updating or any(_predecessors(view, task))
+
+
+def _wait_seconds(view: View, service: Service) -> int:
+    """Return a time that ends well before the update's deadline and the deploy's timeout."""
+    rollout = view.keyed(AppRollout, app_of(service.spec.labels))
+    limits = [update_rule(service.spec).deadline]
+    if rollout is not None and rollout.is_running and rollout.timeout:
+        limits.append(timedelta(seconds=rollout.timeout))
+    return min(LISTEN_SECONDS, int(min(limits).total_seconds() / 2))

@@ -1,0 +1,40 @@
+"""The TCP ports that the new tasks of an app's services are expected to open. Pure."""
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from shoal.model.objects import KeyedObject
+
+LISTEN_SECONDS = 30
+"""How long a task without a health check or a route gets to open its expected ports."""
+_FIRST_EPHEMERAL = 32768
+
+
+class Listening(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What is known about one service's ports.
+
+    Attributes:
+        ports: those that an old task listened on; else one that the service declares.
+        spec_version: the service's when an old task was last asked; 0 if none was.
+        is_new: a rollout adds it to a running app, and none of its tasks has been ready yet.
+        renames: for a new service, the dropped one that runs the same image.
+    """
+
+    ports: tuple[int, ...] = ()
+    spec_version: int = 0
+    is_new: bool = False
+    renames: str = ""
+
+
+class ListeningPorts(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Keyed by the app; `services` by their full names."""
+
+    table = "listening-ports"
+
+    services: Mapping[str, Listening] = {}
+
+
+def lasting_ports(ports: set[int]) -> set[int]:
+    """Leave out the ports that the kernel may have chosen, unless there are no others."""
+    return {port for port in ports if port < _FIRST_EPHEMERAL} or ports

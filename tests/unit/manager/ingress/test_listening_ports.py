@@ -1,0 +1,201 @@
+"""Which ports the new tasks of a backend without a health check wait for."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from manager.dispatcher.assignments.builder import shared_assignments
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from manager.ingress.backends import routed_ports
+from manager.ingress.listening_ports import ListeningPortsFinder
+from manager.store.codec import encode
+from shoal.model.apps.listening_ports import ListeningPorts
+from shoal.model.assignment import RoutedPorts
+from shoal.model.ids import NodeID
+from shoal.model.ingress.port_readiness import IMAGE_PORT
+from shoal.model.objects import ContainerStatus, TaskStatus
+from shoal.model.states import TaskState
+from tests.controllers import run_controller
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+
+STOP_FIRST = {"update_config": {"order": "stop-first", "failure_action": "rollback"}}
+
+
+class Backends:
+    """Every task listens on `ports`; with None, the agents are too old to tell."""
+
+    def __init__(self, shop: AppCluster) -> None:
+        self.shop = shop
+        self.ports: list[int] | None = [80]
+        self.asked = 0
+        self.networks = NetworkAssignments()
+        report = shop.report
+
+        async def report_with_container(task, status, delay=0):
+            container = ContainerStatus(container_id=task.id)
+            await report(
+                task, replace(status, container=container, addresses=(task.id,)), delay
+            )
+
+        shop.report = report_with_container
+        shop.memory.listen(lambda events: [self.networks.note(e, shop.memory) for e in events])
+
+    async def answer(self, node: NodeID, path: str, _: Mapping[str, str]) -> tuple[int, bytes]:
+        assert self.shop.memory.task(path.rpartition("/")[2]).node_id == node
+        self.asked += 1
+        return (404, b"{}") if self.ports is None else (200, encode(self.ports))
+
+    def wait_of(self, name: str) -> RoutedPorts | None:
+        tasks = self.shop.memory.tasks_of_service(self.shop.service(name).id)
+        (starting,) = (task for task in tasks if task.status.state is TaskState.STARTING)
+        return routed_ports(self.shop.memory, starting)
+
+    async def wait_in_deploy(
+        self, name: str, document: Any, **options: Any
+    ) -> RoutedPorts | None:
+        """Deploy an image that starts slowly, and return what its task waits for."""
+        deploying = self.shop.start(self.shop.deploy(document, **options))
+        await asyncio.sleep(8)
+        found = self.wait_of(name)
+        await deploying
+        return found
+
+    def is_holding(self, name: str) -> bool:
+        service = self.shop.service(name)
+        network = service.spec.task_template.networks[0].target
+        return (
+            self.networks.of(self.shop.memory, network)
+            .services[f"{network}/{service.id}"]
+            .holding
+        )
+
+
+def with_backends(test: Callable[[Backends], Awaitable[None]]) -> Callable[[], None]:
+    async def run(shop: AppCluster) -> None:
+        backends = Backends(shop)
+
+        def build(context):
+            return ListeningPortsFinder(shop.memory, context.commit, backends.answer).reconcile
+
+        controller = run_controller("listening ports", shop.manager.kv, shop.memory, build)
+        async with asyncio.TaskGroup() as group:
+            finding = group.create_task(controller)
+            await test(backends)
+            finding.cancel()
+
+    return simulated(run)
+
+
+def waits_for(*ports: int, seconds: int = 30) -> RoutedPorts:
+    return RoutedPorts(expected=ports, expected_within=seconds, listens_within=seconds)
+
+
+@with_backends
+async def test_new_task_waits_for_the_ports_of_the_old_one(backends: Backends) -> None:
+    assert await backends.wait_in_deploy("api", project(api="slow:1")) is None
+    assert (backends.asked, backends.shop.memory.all_keyed(ListeningPorts)) == (0, ())
+    backends.ports = [80, 9090]
+    assert await backends.wait_in_deploy("api", project(api="slow:2")) == waits_for(80, 9090)
+    assert backends.asked == 1
+    backends.ports = []
+    assert await backends.wait_in_deploy("api", project(api="slow:3")) is None
+
+
+@with_backends
+async def test_wait_ends_before_the_timeout_of_the_deploy(backends: Backends) -> None:
+    await backends.shop.deploy(project(api="one"))
+    found = await backends.wait_in_deploy("api", project(api="slow"), timeout=20)
+    assert found == waits_for(80, seconds=10)
+
+
+@with_backends
+async def test_task_with_a_health_check_expects_no_port(backends: Backends) -> None:
+    await backends.shop.deploy(project(api="one"))
+    checked = {"image": "slow", "healthcheck": {"test": ["CMD", "true"]}}
+    assert await backends.wait_in_deploy("api", project(api=checked)) is None
+    assert backends.asked == 0
+
+
+@with_backends
+async def test_published_port_stands_in_on_an_older_node(backends: Backends) -> None:
+    backends.ports, ports = None, [{"published": 8000, "target": 81}]
+    await backends.shop.deploy(project(api={"image": "one", "ports": ports}))
+    document = project(api={"image": "slow", "ports": ports})
+    assert await backends.wait_in_deploy("api", document) == waits_for(81)
+
+
+@with_backends
+async def test_stop_first_update_waits_but_its_rollback_does_not(backends: Backends) -> None:
+    shop = backends.shop
+    await shop.deploy(project(db={"image": "one", "deploy": STOP_FIRST}))
+    document = project(db={"image": "slow", "deploy": STOP_FIRST})
+    assert await backends.wait_in_deploy("db", document) == waits_for(80)
+    deploying = shop.start(shop.deploy(project(db={"image": "crash", "deploy": STOP_FIRST})))
+    await asyncio.sleep(20)
+    assert backends.wait_of("db") is None
+    assert (await deploying).failures[0].rolled_back
+
+
+@with_backends
+async def test_restart_after_a_crash_does_not_wait(backends: Backends) -> None:
+    shop = backends.shop
+    await shop.deploy(project(api="one"))
+    await shop.deploy(project(api="slow"))
+    (task,) = map(shop.memory.task, shop.running("api"))
+    await shop.report(task, TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)"))
+    await asyncio.sleep(10)
+    assert backends.wait_of("api") is None
+
+
+@with_backends
+async def test_connections_to_a_new_backend_wait_until_it_is_ready(backends: Backends) -> None:
+    shop = backends.shop
+    await shop.deploy(project(web="one"))
+    assert not backends.is_holding("web")
+    api = {"image": "slow", "expose": ["8080", "9090"]}
+    worker = {"image": "slow", "command": ["work"]}
+    deploying = shop.start(
+        shop.deploy(project(web="two", api=api, worker=worker, other="slow"))
+    )
+    await asyncio.sleep(10)
+    assert backends.is_holding("api")
+    assert backends.wait_of("api") == waits_for(8080)
+    assert backends.wait_of("worker") is None
+    assert backends.wait_of("other") == RoutedPorts(expected=(IMAGE_PORT,), expected_within=30)
+    assert (await deploying).succeeded
+    assert not backends.is_holding("api")
+
+
+@with_backends
+async def test_renamed_backend_waits_for_the_ports_of_its_orphan(backends: Backends) -> None:
+    await backends.shop.deploy(project(api="slow"))
+    backends.ports = [3000]
+    assert await backends.wait_in_deploy("backend", project(backend="slow")) == waits_for(3000)
+
+
+@with_backends
+async def test_published_port_reaches_each_task_on_its_own_port(backends: Backends) -> None:
+    shop = backends.shop
+
+    def web(image: str, *ports: tuple[int, int]) -> dict[str, Any]:
+        listed = [{"published": published, "target": target} for published, target in ports]
+        return project(web={"image": image, "ports": listed, "deploy": {"replicas": 2}})
+
+    def targets() -> dict[int, list[int]]:
+        ports = shared_assignments(shop.memory).ingress.ports
+        return {port.published: sorted(one.port for one in port.backends) for port in ports}
+
+    await shop.deploy(web("slow", (8000, 80)))
+    deploying = shop.start(shop.deploy(web("slow", (8000, 8080), (9000, 90), (8001, 80))))
+    await asyncio.sleep(10)
+    assert targets() == {8000: [80, 80], 8001: [80, 80], 9000: [90, 90]}
+    await asyncio.sleep(30)
+    assert targets() == {8000: [80, 8080], 8001: [80, 80], 9000: [90]}
+    await deploying
+    rolling_back = shop.start(shop.rollback())
+    await asyncio.sleep(10)
+    assert targets() == {8000: [8080, 8080]}
+    await rolling_back
+    assert targets() == {8000: [80, 80]}
