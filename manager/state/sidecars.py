@@ -5,9 +5,10 @@ With a global owner, tasks pair by node. The scheduler records the pair (`Namesp
 it never changes.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from manager.state.view import View, creation_order
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import Mode, is_job, mode_of, replicas_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
@@ -19,6 +20,19 @@ from shoal.model.stored_causes import CLOSED_PORTS, parse_cause
 def shares_namespaces(view: View, spec: ServiceSpec) -> bool:
     """Whether the service is a sidecar or has one."""
     return is_sidecar(spec) or bool(view.sidecars_of(spec.name))
+
+
+def will_share_namespaces(
+    view: View, spec: ServiceSpec, planned: Iterable[ServiceSpec]
+) -> bool:
+    """Whether the service is a sidecar or has one, once its app has the `planned` specs."""
+    app = app_of(spec.labels)
+    outside = (
+        one.spec for one in view.sidecars_of(spec.name) if app_of(one.spec.labels) != app
+    )
+    return is_sidecar(spec) or any(
+        spec.name in owner_names(one) for one in (*planned, *outside)
+    )
 
 
 def linked_services(view: View, spec: ServiceSpec) -> list[Service]:

@@ -218,6 +218,7 @@ class StepTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
         restarts: the `force_update` that was written; None before the write.
         may_convert: the written spec may still turn into a job.
         undone_for: why it is rolled back although it has not failed.
+        cut_off_since: since when it waits, because its new tasks could not reach a backend.
     """
 
     is_cleared: bool = False
@@ -227,6 +228,7 @@ class StepTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
     watch: Watch | None = None
     rolls_back_for: Trouble | None = None
     undone_for: str = ""
+    cut_off_since: datetime | None = None
 
 
 class TurnTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

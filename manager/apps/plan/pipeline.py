@@ -58,6 +58,7 @@ from manager.apps.plan.privileges import (
 from manager.apps.plan.risk_confirmation import identified
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
+from manager.apps.plan.steps import Action
 from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.render.app import render
@@ -69,7 +70,10 @@ from manager.operations.image_logins import caller_logins
 from manager.operations.operations import Operations
 from manager.operations.plan_context import PlanContext, planning
 from manager.operations.store_writer import needs_admin
+from manager.orchestration.tasks.missing_sidecars import missing_sidecars
+from manager.state.member_groups import specs_after
 from manager.state.source_grants import granted_paths
+from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from manager.volumes.replication.notices import app_notices
@@ -97,6 +101,18 @@ class _Rendered(NamedTuple):
     changes: Sequence[Change]
     state: AppState
     target: Target
+
+
+def _of_sidecars(view: View, plan: DeployPlan) -> list[str]:
+    """Warn of the owners among a plan's services that have more tasks than their sidecars."""
+    written = {s.spec.name: s.spec for s in plan.services if s.action is not Action.REMOVE}
+    removed = {step.spec.name for step in plan.services} - written.keys()
+    specs = specs_after(view, plan.version.app, written.values(), removed)
+    return [
+        missing.sentence
+        for missing in missing_sidecars(view, specs.values())
+        if missing.owner.name in written or missing.sidecar.name in written
+    ]
 
 
 class Pipeline:
@@ -205,7 +221,7 @@ class Pipeline:
             version_changes=(*changes, *plan.version_changes),
             all_changes=(*changes, *plan.all_changes),
             notices=(*plan.notices, *notices, *stops, *copies, *schedule_notices(plan)),
-            warnings=(*target.intent.app.warnings, *plan.warnings),
+            warnings=(*target.intent.app.warnings, *plan.warnings, *_of_sidecars(view, plan)),
             risks=risks,
         )
 

@@ -27,6 +27,7 @@ from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unr
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rollback_target import has_working_spec
+from manager.state.lifecycle.frozen_backends import backend_lost_by_update
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
@@ -39,7 +40,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS
+from shoal.model.defaults import WAKE_SECONDS, update_rule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
@@ -216,6 +217,8 @@ class ServiceDecider:
             return False
         if self.phase is Phase.WAITING and not self._may_begin(others, running_peers):
             return False
+        if self.phase is Phase.WAITING and self._would_be_cut_off():
+            return False
         needed = (others[wait.service] for wait in self._planned.depends_on if wait.required)
         failed = next((other for other in needed if other.failure is not None), None)
         if failed and self.holds and self.phase is not Phase.WAITING:
@@ -230,6 +233,35 @@ class ServiceDecider:
             self.timers = replace(self.timers, is_cleared=self.phase is Phase.WAITING)
             return self.phase is Phase.WAITING and self._may_begin(others, running_peers)
         return self.phase is Phase.WAITING
+
+    def _would_be_cut_off(self) -> bool:
+        """Keep the old tasks while only they can reach a backend. A rollback never waits."""
+        stored, service, spec, alarm = (
+            self._stored,
+            self.service,
+            self.step.spec,
+            self._at.alarm,
+        )
+        backend = None
+        if (
+            stored
+            and not stored.is_rollback
+            and service
+            and not has_same_tasks(service.spec, spec)
+        ):
+            backend = backend_lost_by_update(self._view, service, spec)
+        since = (self.timers.cut_off_since or alarm.now) if backend else None
+        self.timers = replace(self.timers, cut_off_since=since)
+        if backend is None or since is None:
+            return False
+        node = backend.node.name
+        cause = f"new tasks cannot reach {short_name(backend.task.service_spec)}"
+        remedy = "an admin starts it there with `systemctl restart shoal`"
+        if alarm.expired(since, self._at.rollout.timeout or update_rule(spec).deadline):
+            self.fail(Trouble(f"{cause} while Shoal does not run on node {node}; {remedy}"))
+        else:
+            self.wait_for(f"Shoal to run on node {node}, without which {cause}; {remedy}")
+        return True
 
     def _is_waking(self) -> bool:
         """Wake a sleeping service, since a rollback and a canary need an old task.

@@ -32,6 +32,10 @@ from manager.monitoring.problems.host_reports import reported_problems
 from manager.monitoring.problems.ingress_paths import broken_paths, closed_task_ports
 from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
+from manager.monitoring.problems.missing_backends import (
+    cut_off_services,
+    owners_without_sidecars,
+)
 from manager.monitoring.problems.missing_reports import missing_reports
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import quorum_of
@@ -105,6 +109,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *slow_canaries(view, facts),
         *services_at_max(view, facts, troubled),
         *crowded_services(view, facts, troubled),
+        *owners_without_sidecars(view),
         *blocked_cron_jobs(view, facts.now, troubled),
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
@@ -138,6 +143,7 @@ def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
     yield from missing_reports(view, facts, unreachable)
     yield from unsteady_leader(view, facts)
     yield from copied_nodes(view)
+    yield from cut_off_services(view)
 
 
 def _of_backups(view: View, facts: Facts) -> Iterator[Problem]:

@@ -7,8 +7,9 @@ from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_st
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
-from manager.state.sidecars import shares_namespaces
+from manager.state.sidecars import will_share_namespaces
 from manager.state.view import View, adopted_volumes, is_stopped
+from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.settings import PREFIX as RELEASE_LABELS
 from shoal.model.defaults import Mode, endpoint_of, mode_of, mounts_in, replicas_of, update_rule
 from shoal.model.ingress.routes import routes_of
@@ -52,11 +53,14 @@ def why_settings_are_unused(view: View, step: ServiceStep) -> str:
     return why_not_meant(view, step) if is_adjusted and not keeps_tasks else ""
 
 
-def obstacle(view: View, spec: ServiceSpec, service: Service) -> str:
-    """Return why a service that should get a canary of `spec` cannot have one now, or ""."""
+def obstacle(view: View, spec: ServiceSpec, service: Service, version: AppVersion) -> str:
+    """Return why a service that should get a canary of `spec` cannot have one now, or "".
+
+    A candidate has no sidecars, so it matters whether the new `version` gives the service one.
+    """
     if not can_overlap(spec):
         return "a second task cannot share its host ports, devices, addresses or node"
-    if shares_namespaces(view, spec):
+    if will_share_namespaces(view, spec, version.services.values()):
         return "it shares namespaces with another service"
     if any("{{" in mount.source for mount in mounts_in(spec)):
         return "the name of one of its volumes depends on the task"

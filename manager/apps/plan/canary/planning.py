@@ -67,7 +67,7 @@ async def with_canaries(
         detail = f"which services get {what} is known only after the build"
         risks = (*plan.risks, *risks_before_build(view, plan.services, target.app))
         return replace(plan, details=(*plan.details, detail), risks=risks)
-    held = _held_steps(view, plan.services)
+    held = _held_steps(view, plan)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
     judged = [step.spec.name for step, _ in held if _is_judged(step)]
     if judged and not options.preview:
@@ -153,16 +153,17 @@ async def automatic_notices(
                 continue
             if of_nodes is None:
                 of_nodes = await _why_nodes_cannot(view, ask_agent)
-            why = of_nodes or obstacle(view, step.spec, step.before)
+            why = of_nodes or obstacle(view, step.spec, step.before, plan.version)
         outcome = f"no canary: {why}" if why else "a canary before its update"
         notices.append(f"service {short_name(step.spec)} gets {outcome}")
     return notices
 
 
-def _held_steps(view: View, steps: Sequence[ServiceStep]) -> list[tuple[ServiceStep, Service]]:
+def _held_steps(view: View, plan: DeployPlan) -> list[tuple[ServiceStep, Service]]:
     """Return the steps that hold with their services, or raise with the reasons."""
+    steps = plan.services
     held = [(s, s.before) for s in steps if s.before is not None and not why_not_meant(view, s)]
-    reasons = [(step, obstacle(view, step.spec, service)) for step, service in held]
+    reasons = [(step, obstacle(view, step.spec, old, plan.version)) for step, old in held]
     if not held:
         changed = (step for step in steps if step.action not in (Action.KEEP, Action.REMOVE))
         reasons = [(step, why_not_meant(view, step)) for step in changed]

@@ -20,6 +20,7 @@ from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import ServiceFailure
+from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import canary_settings
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -83,7 +84,10 @@ class CanaryGate:
         service = self._memory.service_named(step.spec.name)
         if service is None:
             raise FailedPrecondition("it was removed meanwhile")
-        if why := obstacle(self._memory, step.spec, service):
+        version = self._memory.keyed(AppVersion, f"{self._app}/{self._rollout().app_version}")
+        if version is None:
+            raise Conflict(f"app {self._app} was removed")
+        if why := obstacle(self._memory, step.spec, service, version):
             raise FailedPrecondition(why)
         return service
 

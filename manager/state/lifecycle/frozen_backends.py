@@ -1,0 +1,92 @@
+"""Finds the services that new tasks cannot reach, because Shoal is away on their node. Pure.
+
+Containers keep running without their agent, but nobody tells that node's kernel about new IP
+addresses. So it answers only the tasks that it knew when it lost its session.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.view import View
+from shoal.model.apps.members.settings import (
+    config_setting,
+    host_names,
+    mentions_in,
+    settings_of,
+)
+from shoal.model.apps.versions import app_of
+from shoal.model.defaults import is_job
+from shoal.model.ids import ConfigID, NetworkID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+
+
+class FrozenBackend(NamedTuple):
+    """A task that gets requests on a node without a session."""
+
+    node: Node
+    task: Task
+
+    def clients(self, view: View, service: Service, *, are_known: bool) -> Iterator[Task]:
+        """Yield a service's running tasks on other nodes that this one knows, or does not."""
+        networks = {attachment.network_id for attachment in self.task.networks}
+        for task in view.tasks_of_service(service.id):
+            node = view.node(task.node_id) if task.node_id is not None else None
+            if node is None or _is_frozen(node) or not task.wanted:
+                continue
+            if task.status.state not in (TaskState.STARTING, TaskState.RUNNING):
+                continue
+            is_known = (
+                self.node.lost_since is not None and task.created_at < self.node.lost_since
+            )
+            is_neighbor = any(attachment.network_id in networks for attachment in task.networks)
+            if is_neighbor and is_known is are_known:
+                yield task
+
+
+def _is_frozen(node: Node) -> bool:
+    return node.lost_since is not None and not node.is_connected
+
+
+def frozen_backends(view: View, tasks: Iterable[Task]) -> Iterator[FrozenBackend]:
+    for task in tasks:
+        node = view.node(task.node_id) if task.node_id is not None else None
+        if node is None or not _is_frozen(node) or is_job(task.service_spec):
+            continue
+        if is_backend(view, task):
+            yield FrozenBackend(node, task)
+
+
+def backend_lost_by_update(
+    view: View, service: Service, spec: ServiceSpec
+) -> FrozenBackend | None:
+    """Return a backend that the service's tasks reach, and that those of `spec` would miss."""
+    if not any(map(_is_frozen, view.nodes())):
+        return None
+    networks = (NetworkID(attachment.target) for attachment in spec.task_template.networks)
+    neighbors = (task for network in networks for task in view.tasks_on_network(network))
+    for backend in frozen_backends(view, neighbors):
+        if backend.task.service_id == service.id or not needs(
+            view, spec, backend.task.service_spec
+        ):
+            continue
+        if any(backend.clients(view, service, are_known=True)):
+            return backend
+    return None
+
+
+def needs(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
+    """Whether a service depends on another, or names it in a variable, command or config."""
+    if server.name in stored_dependencies(view, app_of(client.labels)).get(client.name, ()):
+        return True
+    container = client.task_template.container_spec
+    configs = {
+        reference.config_name: config_setting(config.data)
+        for reference in (container.configs if container else ())
+        if (config := view.config(ConfigID(reference.config_id))) is not None
+    }
+    owners = {name: [server.name] for name in host_names(server)}
+    return any(any(mentions_in(setting, owners)) for setting in settings_of(client, configs))
