@@ -1629,6 +1629,7 @@ class NetworkService(_message.Message):
     ADOPTS_VOLUMES_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
     HOSTNAME_FIELD_NUMBER: _builtins.int
+    IS_LEAVING_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
@@ -1639,6 +1640,7 @@ class NetworkService(_message.Message):
     container_prefix: _builtins.str
     adopts_volumes: _builtins.bool
     hostname: _builtins.str
+    is_leaving: _builtins.bool
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1667,10 +1669,11 @@ class NetworkService(_message.Message):
         adopts_volumes: _builtins.bool = ...,
         members: _abc.Iterable[_builtins.str] | None = ...,
         hostname: _builtins.str = ...,
+        is_leaving: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts_volumes", b"adopts_volumes", "aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "hostname", b"hostname", "is_job", b"is_job", "is_single", b"is_single", "members", b"members", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts_volumes", b"adopts_volumes", "aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "hostname", b"hostname", "is_job", b"is_job", "is_leaving", b"is_leaving", "is_single", b"is_single", "members", b"members", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -27,6 +27,7 @@ from shoal.model.access.records import (
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.files.bind_records import AppBinds
@@ -127,6 +128,7 @@ _NOT_LOGGED = (
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
+    *(RolloutOrder, KeptNetworks),
     *(GitBranch, GitLog, GitRiskIDs),
     ListeningPorts,
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, AppRoutes),

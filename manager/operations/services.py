@@ -211,7 +211,7 @@ def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetim
     full = resolve_networks(view, canonical_service(spec))
     if view.service_named(full.name) is not None:
         raise already_exists("service", full.name)
-    _check_against_cluster(view, full, identity)
+    check_against_cluster(view, full, identity)
     return Service(
         id=identity,
         created_at=now,
@@ -227,7 +227,7 @@ def changed_service(
 ) -> Service:
     """Validate an update and return the changed service to store."""
     spec = resolve_networks(view, _requested_spec(service, request, now))
-    _check_against_cluster(view, spec, service.id)
+    check_against_cluster(view, spec, service.id)
     return _updated_service(service, spec, now, request.rolls_back)
 
 
@@ -237,7 +237,7 @@ def _check_spec(spec: ServiceSpec, now: datetime) -> None:
     check_update_schedule(spec, now)
 
 
-def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
+def check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
     """Reject a spec with missing references or conflicts with other services."""
     check_references(view, spec)
     check_ports_free(view, spec, owner)

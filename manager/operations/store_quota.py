@@ -21,6 +21,7 @@ from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_work import DataWork
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
@@ -67,7 +68,7 @@ _KINDS: dict[type[StoredObject], str] = {
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
-    FirstStarts,
+    *(FirstStarts, RolloutOrder, KeptNetworks),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

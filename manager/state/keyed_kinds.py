@@ -27,6 +27,7 @@ from shoal.model.access.records import (
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_upgrades import DataUpgrades, StopSnapshots
 from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
@@ -183,6 +184,7 @@ KINDS = (
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RolloutOrder, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(FirstStarts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppRoutes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(ListeningPorts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
@@ -223,6 +225,7 @@ KINDS = (
     Kind(ServiceStop, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceScale, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceUptime, Owner.SERVICE, Lifetime.OWNER),
+    Kind(KeptNetworks, Owner.SERVICE, Lifetime.OWNER),
     Kind(ServiceDockerenv, Owner.SERVICE, Lifetime.OWNER),
     Kind(OneOff, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),

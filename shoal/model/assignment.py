@@ -251,6 +251,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         adopts_volumes: it becomes single as soon as its task reports an anonymous volume.
         members: while `holding`, the services that form a cluster with it, which are not held.
         hostname: of a single task, unless it is a template; it resolves without a task too.
+        is_leaving: its spec has left the network, so clients prefer its other networks.
     """
 
     network_id: NetworkID
@@ -268,6 +269,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     adopts_volumes: bool = False
     members: tuple[str, ...] = ()
     hostname: str = ""
+    is_leaving: bool = False
 
     @property
     def key(self) -> str:

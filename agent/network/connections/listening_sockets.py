@@ -1,6 +1,9 @@
 """Lists a container's listening sockets from its `/proc/PID/net` (proc(5)). Blocking."""
 
+import os
 import struct
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
@@ -11,6 +14,7 @@ from shoal.model.apps.listening_ports import lasting_ports
 from shoal.model.formats.addresses import host_and_port
 
 _LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
+_UNCONNECTED, _FIRST_EPHEMERAL_PORT, _INODE = "07", 32768, 9
 _OWN_DNS = IPv4Address("127.0.0.11")
 
 
@@ -47,6 +51,36 @@ def listens_only_locally(pid: int) -> bool:
     if listeners := tcp_listeners(pid):
         return all(listener.address.is_loopback for listener in listeners)
     return any(row[3] == _ACCEPTS_CONNECTIONS for row in _rows(pid, "unix"))
+
+
+def server_ports(pids: Sequence[int]) -> list[int]:
+    """Return the TCP ports on which a container's processes listen, and their bound UDP ports.
+
+    Containers can share a network namespace, so only the processes' own sockets count.
+    """
+    if not pids:
+        return []
+    tcp = (row for table in ("tcp", "tcp6") for row in _rows(pids[0], table))
+    udp = (row for table in ("udp", "udp6") for row in _rows(pids[0], table))
+    servers = [row for row in tcp if row[3] == _LISTEN] + [
+        row
+        for row in udp
+        if row[3] == _UNCONNECTED and _listener(row[1]).port < _FIRST_EPHEMERAL_PORT
+    ]
+    ports = {
+        f"socket:[{row[_INODE]}]": listener.port
+        for row in servers
+        if (listener := _listener(row[1])).address != _OWN_DNS
+    }
+    links = (link for pid in (pids if ports else ()) for link in _open_files(pid))
+    return sorted({ports[link] for link in links if link in ports})
+
+
+def _open_files(pid: int) -> Iterator[str]:
+    with suppress(FileNotFoundError, ProcessLookupError):  # the process has exited
+        for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(FileNotFoundError):  # it was closed
+                yield os.readlink(f"/proc/{pid}/fd/{descriptor}")
 
 
 def _rows(pid: int, table: str) -> list[list[str]]:

@@ -6,6 +6,7 @@ and each service's part of them, are reused while unchanged.
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from enum import IntEnum
 
 import msgspec
 
@@ -28,12 +29,24 @@ from shoal.model.ids import NetworkID, NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
 
 
+class Rank(IntEnum):
+    """Which network answers for a service of an app, if a container shares several with it.
+
+    So a service can move between networks: clients use the old one until a task serves on the
+    new one, and from then on get no address that is about to go.
+    """
+
+    SERVING = 0
+    LEAVING = 1
+    IDLE = 2
+
+
 class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     """The names and virtual IPs of one network.
 
     Attributes:
         app: the app or stack that created the network; "" for none.
-        app_zones: for each app, a zone with only its services.
+        app_zones: for each app, the zones with only its services, by `Rank`.
         app_virtual_ips: per app, virtual IP overrides that let its tasks reach starting tasks.
         tasks: per-task overrides for this node's tasks, by IPv4 address.
         sources: the virtual IP that each address of a single task appears as.
@@ -42,7 +55,7 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     zone: Zone
     virtual_ips: Mapping[str, Backends] = {}
     app: str = ""
-    app_zones: Mapping[str, Zone] = {}
+    app_zones: Mapping[tuple[str, Rank], Zone] = {}
     app_virtual_ips: Mapping[str, Mapping[str, Backends]] = {}
     tasks: Mapping[str, TaskView] = {}
     sources: Mapping[str, str] = {}
@@ -63,7 +76,12 @@ def lookup_order(
     if not app:
         return [view.zone for view in views]
     own_first = sorted(views, key=lambda view: view.app != app)
-    services = [view.app_zones[app] for view in own_first if app in view.app_zones]
+    services = [
+        view.app_zones[app, rank]
+        for rank in Rank
+        for view in own_first
+        if (app, rank) in view.app_zones
+    ]
     itself = (
         view.tasks[address].stable_zone if address in replaced else view.tasks[address].zone
         for view in own_first
@@ -205,14 +223,14 @@ def _build_view(
     network: AssignedNetwork, parts: Mapping[ServiceID, _ServicePart]
 ) -> _CachedView:
     virtual: dict[str, Backends] = {}
-    by_app: defaultdict[str, list[ZonePart]] = defaultdict(list)
+    by_app: defaultdict[tuple[str, Rank], list[ZonePart]] = defaultdict(list)
     app_virtual_ips: dict[str, dict[str, Backends]] = {}
     tasks: dict[str, TaskView] = {}
     sources: dict[str, str] = {}
     for part in parts.values():
         sources.update(part.sources)
         virtual.update(part.virtual_ips)
-        by_app[part.app].append(part.app_names)
+        by_app[part.app, _rank(part)].append(part.app_names)
         tasks.update(part.tasks)
         if part.app_virtual_ips:
             app_virtual_ips.setdefault(part.app, {}).update(part.app_virtual_ips)
@@ -221,12 +239,21 @@ def _build_view(
         zone=zone,
         virtual_ips=virtual,
         app=network.labels.get(APP_LABEL, ""),
-        app_zones={app: app_zone(network, names) for app, names in by_app.items() if app},
+        app_zones={key: app_zone(network, names) for key, names in by_app.items() if key[0]},
         app_virtual_ips=app_virtual_ips,
         tasks=tasks,
         sources=sources,
     )
     return _CachedView(network, parts, view)
+
+
+def _rank(part: _ServicePart) -> Rank:
+    """The services of `docker stack deploy` all have one rank, as in Swarm."""
+    if part.service is None or not part.service.app:
+        return Rank.SERVING
+    if not any(endpoint.serving for endpoint in part.endpoints):
+        return Rank.IDLE
+    return Rank.LEAVING if part.service.is_leaving else Rank.SERVING
 
 
 def _service_part(

@@ -394,7 +394,7 @@ class Deployer:
             whole = replace(plan, objects=first.objects)
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted = replace(wanted, timeout=patience)
-            changes += recording(self._operations, wanted, plan.work, is_new_version=is_new)
+            changes += recording(self._operations, wanted, plan, is_new_version=is_new)
             changes += moving_routes(self._operations, target, plan)
             changes += adding_backends(self._memory, target, plan)
             changes += entering(self._memory, target.app.name, plan.first_starts, now)

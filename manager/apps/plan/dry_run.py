@@ -56,7 +56,7 @@ class Forecast(NamedTuple):
 
 def forecast(today: Tables, plan: DeployPlan, now: datetime, ids: IdSource) -> Forecast:
     """Simulate a plan on a copy of the cluster; `today` is not changed."""
-    later = _after(today, (*plan.placement_changes, *plan.all_changes), now, ids)
+    later = after_changes(today, (*plan.placement_changes, *plan.all_changes), now, ids)
     changes = (
         *(PlannedChange(kind=s.kind, name=s.name, action=s.action) for s in plan.objects),
         *(_service_change(step, today, later) for step in plan.services),
@@ -86,13 +86,15 @@ def service_forecast(
     ids: IdSource,
 ) -> tuple[PlannedChange, ...]:
     """Return what the changes would do to the service of each step."""
-    later = _after(today, changes, now, ids)
+    later = after_changes(today, changes, now, ids)
     return tuple(_service_change(step, today, later) for step in steps)
 
 
-def _after(today: Tables, changes: Sequence[Change], now: datetime, ids: IdSource) -> Tables:
-    services = [change.object for change in changes if isinstance(change.object, Service)]
-    if (tasks := sum(readiness_of(today, service).desired for service in services)) > MAX_TASKS:
+def after_changes(
+    today: Tables, changes: Sequence[Change], now: datetime, ids: IdSource
+) -> Tables:
+    """Return a copy of the cluster once the control loop has acted on the changes."""
+    if (tasks := _task_count(today, changes)) > MAX_TASKS:
         raise InvalidArgument(
             f"a dry run follows at most {MAX_TASKS} tasks, and this one has {tasks}; name"
             " fewer services"
@@ -100,6 +102,16 @@ def _after(today: Tables, changes: Sequence[Change], now: datetime, ids: IdSourc
     simulation = Simulation(today, now, ids)
     simulation.run([_without_pauses(today, change) for change in changes])
     return simulation.view
+
+
+def fits_dry_run(today: Tables, changes: Sequence[Change]) -> bool:
+    """Whether `after_changes` can follow the tasks of these changes."""
+    return _task_count(today, changes) <= MAX_TASKS
+
+
+def _task_count(today: Tables, changes: Sequence[Change]) -> int:
+    services = (change.object for change in changes if isinstance(change.object, Service))
+    return sum(readiness_of(today, service).desired for service in services)
 
 
 def _without_pauses(view: Tables, change: Change) -> Change:

@@ -46,6 +46,7 @@ from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
+from manager.apps.plan.order.planning import with_order
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner
@@ -161,6 +162,7 @@ class Pipeline:
         target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
         plan = guarded(view, plan, target.intent, found)
         if not isinstance(intent, Scale):
+            plan = await with_order(view, target, plan, ask, now, operations.ids)
             plan = await with_canaries(view, target, plan, operations, ask, now)
         history = rendered.state.history
         plan = await with_data_work(view, history, target, plan, operations.checks, ask)

@@ -10,6 +10,7 @@ from manager.apps.compose.app_spec import Dependency
 from manager.apps.services.service_specs import with_force_update
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.view import View
+from shoal.model.apps.change_order import StepOrder
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -43,6 +44,7 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
     credentials: str = ""
     is_at_once: bool = False
     is_overtaken: bool = False
+    order: StepOrder = StepOrder()
 
     @property
     def replaces_tasks(self) -> bool:

@@ -100,6 +100,11 @@ class Target(Struct, frozen=True, kw_only=True):
         return not isinstance(self.intent, Deploy | Rollback)
 
     @property
+    def is_whole(self) -> bool:
+        """Whether it gives all services of a project or version their specs."""
+        return not (self.amends or (self.deploy and self.deploy.unchosen))
+
+    @property
     def starts(self) -> bool:
         """Whether it starts stopped services. Only a user's deploy or rollback does."""
         return not (self.amends or self.intent.is_from_git)

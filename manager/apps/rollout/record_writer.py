@@ -25,6 +25,7 @@ from manager.state.view import View
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.model.apps.change_order import RolloutOrder
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Group, Update
@@ -234,4 +235,5 @@ class RecordWriter(SpecWriter):
         if not rollout.is_running:
             rollout = replace(rollout, sealed=b"", is_held=False)
             yield from delete(self._memory, RolloutTimers, self._app)
+            yield from delete(self._memory, RolloutOrder, self._app)
         yield Update(replace(rollout, updated_at=self._clock.now()))

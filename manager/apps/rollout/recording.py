@@ -23,6 +23,7 @@ from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
+from shoal.model.apps.change_order import RolloutOrder, StepOrder
 from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
@@ -93,19 +94,19 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
 
 
 def recording(
-    operations: Operations, wanted: AppRollout, work: DataWork | None, *, is_new_version: bool
+    operations: Operations, wanted: AppRollout, plan: DeployPlan, *, is_new_version: bool
 ) -> tuple[Change, ...]:
     """Return the changes that start a rollout, or let the running one stand in for it."""
-    view = operations.memory
+    view, work = operations.memory, plan.work
     if (stored := view.keyed(AppRollout, wanted.app)) is None:
-        return insert(wanted), *_awaiting(view, wanted, work)
+        return insert(wanted), *_awaiting(view, wanted, work), *_ordering(view, wanted, plan)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
     awaited = awaited_work(view, wanted.app)
     has_other_work = (work and work.job) or (awaited and awaited.rule != (work and work.rule))
     if is_new_version or has_other_work or not _includes(operations, stored, wanted):
         earlier = (stored.app_version, stored.result) if stored.result else None
         wanted = replace(wanted, requests=requests, earlier=earlier)
-        return put(view, wanted), *_awaiting(view, wanted, work)
+        return put(view, wanted), *_awaiting(view, wanted, work), *_ordering(view, wanted, plan)
     # A rollback joins too: a new rollout would forget the timeout, the email and the removals.
     email = stored.ingress_email
     if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
@@ -134,8 +135,16 @@ def moving_routes(
     written = {
         s.spec.name: None if s.action is Action.REMOVE else s.spec for s in plan.services
     }
-    is_whole = not (target.amends or (target.deploy and target.deploy.unchosen))
-    return handing_over(view, plan.version, written, orphans, is_whole=is_whole)
+    return handing_over(view, plan.version, written, orphans, is_whole=target.is_whole)
+
+
+def _ordering(view: View, rollout: AppRollout, plan: DeployPlan) -> tuple[Change, ...]:
+    """Most rollouts need no record. One that removes a service without it is an older one."""
+    orders = {s.spec.name: s.order for s in plan.services if s.order != StepOrder()}
+    if not orders and all(step.action is not Action.REMOVE for step in plan.services):
+        return delete(view, RolloutOrder, rollout.app)
+    key = RolloutOrder.id_for(rollout.app)
+    return (put(view, RolloutOrder(id=key, rollout=rollout.uid, services=orders)),)
 
 
 def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[Change, ...]:

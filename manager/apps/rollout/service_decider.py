@@ -40,7 +40,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS, update_rule
+from shoal.model.defaults import WAKE_SECONDS, mode_of, update_rule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
@@ -143,6 +143,11 @@ class ServiceDecider:
             self._at.writes.append(Write(effect, self.step, self.service, self.failure))
         return self._has_done(effect)
 
+    def refusal_of(self, effect: Effect) -> str | None:
+        """Return why an effect was just refused, if it was."""
+        error = self._tried.get(effect)
+        return plain_sentence(error) if error is not None else None
+
     def _has_done(self, effect: Effect) -> bool:
         return effect in self._tried and self._tried[effect] is None
 
@@ -153,6 +158,10 @@ class ServiceDecider:
         elif self.phase is Phase.WAITING and self._has_done(Effect.REMOVE):
             self.timers = replace(self.timers, since=self._at.alarm.now)
             self.show("Removing", phase=Phase.REMOVING)
+        elif self.phase is Phase.SUCCEEDED and self._has_done(Effect.RELEASE_NETWORKS):
+            self._watch_restart()
+        if self.refusal_of(Effect.RESTORE_OLD_MODE) is not None:
+            self.timers = replace(self.timers, rolls_back_for=None)
         for effect, error in self._tried.items():
             if effect is Effect.BEGIN_CANARY and isinstance(error, _CANARY_OBSTACLES):
                 self._canary_obstacle = plain_sentence(error)
@@ -192,6 +201,19 @@ class ServiceDecider:
                 f"service {self.name} is a job since it exited with status 0, so the deploy"
                 " waits for it to complete. If it should keep running, add restart:"
                 " unless-stopped"
+            )
+
+    def _watch_restart(self) -> None:
+        """Watch the service again if it gets new tasks to leave the networks that it kept."""
+        service = self.service
+        if service and service.spec.task_template.force_update != self.timers.restarts:
+            restarts = service.spec.task_template.force_update
+            watch = new_watch(self._view, service, self._at.alarm.now, service.spec_version - 1)
+            self.timers = replace(self.timers, restarts=restarts, watch=watch)
+            self.show("Updating", phase=Phase.WATCHING)
+            self._at.notices.append(
+                f"service {self.name} gets new tasks once more, to leave the networks that it"
+                " kept for the old version of other services"
             )
 
     def _follow_conversion(self) -> None:
@@ -300,7 +322,9 @@ class ServiceDecider:
             if other.phase is Phase.WAITING and dependency.service in running_peers:
                 continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
-                if not (other.meets(dependency.condition) or self._may_join(other)):
+                if dependency.service in self._planned.order.providers and not other.is_done:
+                    awaited.append(f"{other.name} to be ready")
+                elif not (other.meets(dependency.condition) or self._may_join(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
                 elif self._would_reach_old_task(other):
                     awaited.append(f"the old tasks of {other.name} to stop")
@@ -402,8 +426,34 @@ class ServiceDecider:
                 self.timers = replace(self.timers, undone_for=reason)
                 self.show("Rolling back", reason, Phase.WATCHING)
 
+    def restore_old_mode(self) -> bool:
+        """Go on undoing a failed change of mode. Return whether the old service is missing."""
+        old, service = self._planned.order.old_spec, self.service
+        if old is None or self.timers.rolls_back_for is None:
+            return False
+        if service is not None and mode_of(service.spec) is mode_of(old):
+            return False
+        self.write(Effect.RESTORE_OLD_MODE)
+        return True
+
+    def _may_restore_old_mode(self) -> bool:
+        """Whether the rollout has removed the old service, and nobody else has stepped in."""
+        if self._planned.order.old_spec is None or self.timers.rolls_back_for is not None:
+            return False
+        if Effect.RESTORE_OLD_MODE in self._tried:
+            return False
+        if self.service is None:
+            return self.phase is Phase.REMOVING
+        is_own = has_same_tasks(self.service.spec, self.step.spec)
+        return is_own and self.phase is Phase.WATCHING
+
     def fail(self, trouble: Trouble) -> None:
         """Mark the service as failed, and record the reason and its current state."""
+        if self._may_restore_old_mode():
+            self.timers = replace(self.timers, rolls_back_for=trouble, watch=None)
+            self.show("Rolling back", trouble.message, Phase.WATCHING)
+            self.restore_old_mode()
+            return
         is_written = not (self.phase is Phase.WAITING or self.awaits_canary)
         self.state = failed_state(
             self._view, self.step, self.timers, trouble, is_written=is_written

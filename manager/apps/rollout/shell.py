@@ -12,6 +12,7 @@ from manager.operations.waking import waking
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.errors import ClusterError, Conflict, Unavailable
+from shoal.model.objects import Service
 
 
 class Shell:
@@ -64,7 +65,7 @@ class Shell:
         return None
 
     async def _write(self, write: Write) -> None:
-        writer, gate, planned, service = self._writer, self._gate, write.step, write.service
+        writer, gate, planned = self._writer, self._gate, write.step
         match write.effect:
             case Effect.APPLY:
                 await writer.apply(planned)
@@ -72,18 +73,32 @@ class Shell:
                 await writer.remove(planned.before)
             case Effect.RESTORE_CREDENTIALS:
                 await writer.restore_credentials(planned)
+            case Effect.RESTORE_OLD_MODE:
+                await writer.restore_old_mode(planned)
             case Effect.CLEAR_ROLLBACK:
                 await writer.clear_rollback(planned)
-            case Effect.ROLL_BACK if service:
-                await writer.roll_back(service)
-            case Effect.COMPLETE_EARLY if service:
-                await writer.complete_early(service)
-            case Effect.WAKE if service:
-                now = self._clock.now()
-                await writer.commit(
-                    partial(waking, self._view, service.id, "a deploy began", now)
-                )
             case Effect.BEGIN_CANARY if gate:
                 await gate.begin(planned)
             case Effect.END_CANARY if gate:
                 await gate.end(planned, write.failure)
+            case _:
+                if write.service is not None:
+                    await self._write_present(write.effect, write.service)
+
+    async def _write_present(self, effect: Effect, service: Service) -> None:
+        """Make a write that concerns the service as the step has seen it."""
+        writer = self._writer
+        match effect:
+            case Effect.ROLL_BACK:
+                await writer.roll_back(service)
+            case Effect.COMPLETE_EARLY:
+                await writer.complete_early(service)
+            case Effect.RELEASE_NETWORKS:
+                await writer.release_networks(service)
+            case Effect.WAKE:
+                now = self._clock.now()
+                await writer.commit(
+                    partial(waking, self._view, service.id, "a deploy began", now)
+                )
+            case _:
+                pass  # a step without a canary gate or an old service has nothing to write

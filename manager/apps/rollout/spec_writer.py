@@ -19,15 +19,17 @@ from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, starting_again, stopping
+from manager.apps.services.service_specs import with_force_update
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.image_logins import kept_login
 from manager.operations.operations import Operations
-from manager.operations.services import ServiceUpdate, changed_service
+from manager.operations.services import ServiceUpdate, changed_service, new_service
 from manager.operations.waking import waking
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.updates.journal_entries import (
+    created_again,
     entries_of,
     is_unpromoted,
     last_version,
@@ -36,19 +38,22 @@ from manager.orchestration.updates.journal_entries import (
 )
 from manager.orchestration.updates.rollback_target import fallback_spec
 from manager.orchestration.updates.rolled_back_images import rejecting
+from manager.state.kept_networks import has_task_on_left_network, merged
+from manager.state.keyed_changes import delete, edit
 from manager.state.replicas import is_asleep
-from manager.state.view import is_stopped
+from manager.state.view import View, is_stopped
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
-from shoal.model.defaults import image_of, image_registry
+from shoal.model.defaults import image_of, image_registry, mode_of
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
@@ -124,6 +129,7 @@ class SpecWriter:
             change = self._with_credentials(step, present, changed or present)
             changes: tuple[Change, ...] = (change,) if change else ()
             entry = self._entering(present, changed, now) if changed else ()
+            entry += _keeping_networks(view, present, step)
             if present is None and changed is not None:
                 may_stop = not self._starts and step.spec.name in self._stopped
                 by_admin = not caller_is_limited()
@@ -205,6 +211,41 @@ class SpecWriter:
                 changes += keeping_anonymous_volumes(view, present, self._clock.now())
             return Group(tuple(changes), f"deploy of {self._app}")
 
+        await self.commit(decide)
+
+    async def release_networks(self, service: Service) -> None:
+        """End a service's kept networks and aliases. Only new tasks can leave a network."""
+
+        def decide() -> Group:
+            view, now = self._memory, self._clock.now()
+            changes = delete(view, KeptNetworks, service.id)
+            present = view.service(service.id)
+            if changes and present is not None and has_task_on_left_network(view, present):
+                spec = present.spec
+                forced = with_force_update(spec, spec.task_template.force_update + 1)
+                changes += (Update(_restarted(view, present, forced, now, is_in_rollout=True)),)
+            return Group(changes, f"deploy of {self._app}")
+
+        await self.commit(decide)
+
+    async def restore_old_mode(self, step: ServiceStep) -> None:
+        """Replace a service that has failed in its new mode by one with its old spec."""
+        if (spec := step.order.old_spec) is None:
+            return
+
+        def decide() -> Group:
+            view, now = self._memory, self._clock.now()
+            if view.service_named(spec.name) is not None:
+                return Group(())
+            old = new_service(view, spec, ServiceID(self._operations.ids.new()), now)
+            created = self._with_credentials(step, None, old)
+            records = arriving(view, old, now, may_stop=False, by_admin=not caller_is_limited())
+            changes = (created or Create(old), *records, *created_again(view, old))
+            return Group(changes, f"deploy of {self._app}")
+
+        failed = self._memory.service_named(spec.name)
+        if failed is not None and mode_of(failed.spec) is not mode_of(spec):
+            await self.remove(failed)
         await self.commit(decide)
 
     async def roll_back(self, service: Service, *, by_user: bool = False) -> None:
@@ -298,15 +339,8 @@ class StartWriter(SpecWriter):
                 raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
             self._check_not_overridden(step, service)
             if step.action is Action.UPDATE:
-                request = ServiceUpdate(spec=self._refreshed(step), version=service.version)
-                restarted = changed_service(view, service, request, now)
-                if was_written(view, service):  # the rollout may yet need its old spec
-                    restarted = replace(
-                        restarted,
-                        previous_spec=service.previous_spec,
-                        previous_spec_version=service.previous_spec_version,
-                    )
-                return (Update(restarted),)
+                spec, is_written = self._refreshed(step), was_written(view, service)
+                return (Update(_restarted(view, service, spec, now, is_in_rollout=is_written)),)
             if is_asleep(view, service):
                 return waking(view, service.id, "it was started", now).changes
             completed = step.spec.name in self._repeated
@@ -315,6 +349,32 @@ class StartWriter(SpecWriter):
         if step.action is not Action.KEEP:
             await self.commit(lambda: Group(decide(), "started"))
             self._stopped.discard(step.spec.name)
+
+
+def _restarted(
+    view: View, service: Service, spec: ServiceSpec, now: datetime, *, is_in_rollout: bool
+) -> Service:
+    """Return the service with a spec that only restarts it. A rollout may need its old spec."""
+    request = ServiceUpdate(spec=spec, version=service.version)
+    restarted = changed_service(view, service, request, now)
+    if not is_in_rollout:
+        return restarted
+    return replace(
+        restarted,
+        previous_spec=service.previous_spec,
+        previous_spec_version=service.previous_spec_version,
+    )
+
+
+def _keeping_networks(
+    view: View, present: Service | None, step: ServiceStep
+) -> tuple[Change, ...]:
+    """Return the change by which a service keeps what its new spec drops."""
+    if present is None or not step.order.kept:
+        return ()
+    earlier = view.keyed(KeptNetworks, present.id)
+    aliases = merged(earlier.aliases if earlier else {}, step.order.kept)
+    return edit(view, KeptNetworks, present.id, None, aliases=aliases)
 
 
 def scaling(

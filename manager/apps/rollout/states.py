@@ -64,6 +64,8 @@ class Effect(Enum):
     RESTORE_CREDENTIALS = auto()
     CLEAR_ROLLBACK = auto()
     COMPLETE_EARLY = auto()
+    RELEASE_NETWORKS = auto()
+    RESTORE_OLD_MODE = auto()
 
 
 class Write(NamedTuple):

@@ -10,17 +10,18 @@ from manager.apps.plan.canary.live_changes import (
     is_undone_by_abort,
     with_dependencies,
 )
-from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.member_turns import MemberTurns
+from manager.apps.rollout.removals import Removals
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.rollout.service_judge import ServiceJudge
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
 from manager.orchestration.updates.rollback_target import earlier_working_spec
-from manager.state.view import View, is_stopped
+from manager.state.view import View
 from shoal.model.apps.versions import AppVersion
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
 from shoal.model.stored_causes import Why
@@ -73,6 +74,7 @@ class _Pass:
             members[0].name: MemberTurns(at, members, self.services, is_busy=is_busy)
             for members in at.rollout.groups
         }
+        self._removals = Removals(at, self.services, self._awaits_promotion)
 
     def run(self) -> States:
         at, services = self._at, self.services.values()
@@ -81,6 +83,8 @@ class _Pass:
         watched = [service for service in services if service.phase is Phase.WATCHING]
         budget = AddressBudget(self._view, (service.step for service in watched))
         for service in watched:
+            if service.restore_old_mode():
+                continue
             ServiceJudge(at, service, self.services).check(room_is_coming=budget.frees_room)
         down = {name: turns.running for turns in self._turns.values() for name in turns.down}
         for name, service in sorted(self.services.items(), key=lambda s: s[0] not in down):
@@ -90,6 +94,7 @@ class _Pass:
                 self._begin_in_turn(service, budget)
         self._give_up_failed_hold()
         is_done = all(service.is_done for service in services)  # a refusal may yet undo others
+        is_done &= self._removals.release_networks()
         is_held = self._settle()
         for service in services:
             service.finish()
@@ -113,7 +118,7 @@ class _Pass:
         if self._awaits_promotion(name):
             service.wait_for("the canary to be promoted")
             return False
-        return not (self._awaits_removals(service) or self._awaits_storage(service))
+        return not (self._removals.delays(service) or self._awaits_storage(service))
 
     def _begin_in_turn(self, service: ServiceDecider, budget: AddressBudget) -> None:
         if not all(turns.has_turn(service) for turns in self._turns.values()):
@@ -158,20 +163,6 @@ class _Pass:
 
     def _awaits_promotion(self, name: str) -> bool:
         return name in self._deferred and any(held.awaits_canary for held in self._holding)
-
-    def _awaits_removals(self, service: ServiceDecider) -> bool:
-        """A renamed service needs the ports, the room and the volumes of the old one."""
-        step = service.step
-        kept = (
-            step.before
-            if step.action is Action.KEEP and self._at.states.timers.at_once
-            else None
-        )
-        runs_already = kept is not None and not is_stopped(self._view, kept)
-        return not (service.is_removal or step.is_at_once or runs_already) and any(
-            other.is_removal and not (other.is_done or self._awaits_promotion(name))
-            for name, other in self.services.items()
-        )
 
     def _awaits_storage(self, service: ServiceDecider) -> bool:
         """A service gets another one's data only after that one's update has succeeded.

@@ -1,6 +1,6 @@
 """Reads a rollout and its states from the records, and gives the states to store. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from manager.apps.verdict.blame import blaming
 from manager.operations.credentials import seal_registry_auth
 from manager.state.view import View
 from manager.store.encryption import Sealer
+from shoal.model.apps.change_order import RolloutOrder, StepOrder
 from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.one_shot import may_run_once
 from shoal.model.apps.scale import is_same_spec
@@ -109,10 +110,13 @@ def _matching(
 def _steps(
     view: View, sealer: Sealer, rollout: AppRollout, version: AppVersion
 ) -> Iterator[ServiceStep]:
-    logins = open_logins(sealer, rollout)
+    logins, orders = open_logins(sealer, rollout), _orders(view, rollout)
     for name, stored in rollout.services.items():
         action = Action(stored.action)
+        order = orders.get(name, StepOrder())
         before = _before(view, rollout.app, name, stored)
+        if before is not None and order.old_spec is not None:
+            before = replace(before, spec=order.old_spec)
         spec = version.services.get(name) if rollout.is_last_version else None
         if before is not None:
             auth = seal_registry_auth(sealer, before.id, logins.old.get(name, ""), before.spec)
@@ -132,7 +136,18 @@ def _steps(
             ),
             credentials=logins.new.get(name, ""),
             is_overtaken=action is Action.KEEP and not _is_as_planned(view, stored),
+            order=order,
         )
+
+
+def _orders(view: View, rollout: AppRollout) -> Mapping[str, StepOrder]:
+    record = view.keyed(RolloutOrder, rollout.app)
+    if record is not None and record.rollout == rollout.uid:
+        return record.services
+    # COMPAT(peer 0.6): A manager before 0.7 plans all removals first.
+    others = [name for name, step in rollout.services.items() if step.action != Action.REMOVE]
+    has_removals = len(others) < len(rollout.services)
+    return dict.fromkeys(others, StepOrder(awaits_removals=True)) if has_removals else {}
 
 
 def _is_as_planned(view: View, stored: StoredStep) -> bool:

@@ -27,6 +27,7 @@ from manager.state.serving import (
     is_wanted_and_starting,
 )
 from manager.state.view import View, has_mesh
+from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import AppVersion, app_of
@@ -247,6 +248,9 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
             return _networks_of_app(view, event.object.id.split("/")[1])
         case ListeningPorts() if _new_services(before) != _new_services(after):
             return _networks_of_app(view, event.object.id.split("/")[1])
+        case KeptNetworks():
+            records = (side for side in (before, after) if isinstance(side, KeptNetworks))
+            return {NetworkID(network) for record in records for network in record.aliases}
         case AnonymousVolumes() if before is None or after is None:
             return _networks_of_service(view.service(ServiceID(event.object.id.split("/")[1])))
         case _:
@@ -332,9 +336,9 @@ def _services(
     identities = TaskIdentities(view, network, groups)
     for service in (*named.values(), *listed_for_tasks.values()):
         if is_deployed_app(view, app := app_of(service.spec.labels)):
-            listed = network_service(service, network.id, app)
+            listed = network_service(view, service, network.id, app)
             if listening_of(view, service.spec).is_new:  # its clients may be ready before it
                 listed = msgspec.structs.replace(listed, holding=True)
             yield identities.added_to(listed, service)
         else:
-            yield network_service(service, network.id)
+            yield network_service(view, service, network.id)

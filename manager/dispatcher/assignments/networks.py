@@ -1,5 +1,8 @@
 """Converts networks, tasks and services to what a node is told about them. Pure."""
 
+from collections.abc import Iterator
+
+from manager.state.kept_networks import aliases_of, kept_aliases
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.serving import holds_requests, is_down, is_wanted_and_starting
 from manager.state.view import View
@@ -136,15 +139,17 @@ def network_endpoint(
     )
 
 
-def network_service(service: Service, network: NetworkID, app: str = "") -> NetworkService:
+def network_service(
+    view: View, service: Service, network: NetworkID, app: str = ""
+) -> NetworkService:
     """Return the DNS names, virtual IPs and ports of a service on one network."""
-    aliases = [
-        alias
-        for attachment in service.spec.task_template.networks
-        if attachment.target == network
-        for alias in attachment.aliases
-    ]
-    aliases += shoal_labels.aliases(service.spec.labels)
+    own = aliases_of(service.spec)
+    is_leaving = bool(app) and network not in own
+    aliases = (
+        *own.get(network, shoal_labels.aliases(service.spec.labels)),
+        *kept_aliases(view, service).get(network, ()),
+        *(_aliases_of_tasks(view, service, network) if is_leaving else ()),
+    )
     return NetworkService(
         network_id=network,
         service_id=service.id,
@@ -156,7 +161,15 @@ def network_service(service: Service, network: NetworkID, app: str = "") -> Netw
         fixed_addresses=fixed_addresses(service.spec.task_template, network),
         holding=bool(app) and holds_requests(service),
         is_job=is_job(service.spec),
+        is_leaving=is_leaving,
     )
+
+
+def _aliases_of_tasks(view: View, service: Service, network: NetworkID) -> Iterator[str]:
+    """Yield the aliases of the old tasks on a network, which serve until new ones are ready."""
+    for task in filter(has_addresses, view.tasks_of_service(service.id)):
+        for attachment in task.networks:
+            yield from attachment.aliases if attachment.network_id == network else ()
 
 
 def _virtual_ips(endpoint: Endpoint, network: NetworkID) -> tuple[str, ...]:

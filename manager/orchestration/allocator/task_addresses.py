@@ -5,7 +5,7 @@ they wait for is released. If a port, subnet or address is missing, the tasks st
 report why. A task keeps its addresses until it has ended.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from ipaddress import ip_address
 
@@ -18,6 +18,7 @@ from manager.orchestration.allocator.addresses import (
     pools_by_family,
 )
 from manager.orchestration.allocator.fixed_addresses import describe_holder, holders_of
+from manager.state.kept_networks import kept_networks
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
@@ -53,9 +54,12 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     why = _why_unallocated(view, service)
     allocator = AddressAllocator(view)
+    kept = kept_networks(view, service)
     groups = []
     for task in new:
         found = why or allocate_addresses(view, allocator, task)
+        if kept and not isinstance(found, str):
+            found += tuple(_kept_attachments(view, allocator, task, kept))
         changed = _with_addresses(task, found, now)
         if changed is not None:
             reason = found if isinstance(found, str) else "nothing to wait for"
@@ -107,6 +111,21 @@ def allocate_addresses(
             )
         )
     return tuple(found)
+
+
+def _kept_attachments(
+    view: View, allocator: AddressAllocator, task: Task, kept: Sequence[NetworkID]
+) -> Iterator[NetworkAttachment]:
+    """Yield a task's addresses on its service's kept networks, except on full ones."""
+    requested = {attachment.target for attachment in task.requested_networks}
+    for network in filter(None, map(view.network, kept)):
+        if network.id in requested or not network.allocated:
+            continue
+        addresses = [allocator.allocate(network, pools) for pools in pools_by_family(network)]
+        if all(addresses):
+            yield NetworkAttachment(
+                network_id=network.id, addresses=tuple(filter(None, addresses))
+            )
 
 
 def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:

@@ -15,6 +15,7 @@ from manager.orchestration.allocator.addresses import (
     no_free_address,
     pools_by_family,
 )
+from manager.state.kept_networks import kept_networks
 from manager.state.view import View, ingress_of
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
@@ -24,6 +25,7 @@ from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import Network, NetworkPool, Service, VirtualIP
 from shoal.model.services.endpoint_options import fixed_addresses
+from shoal.model.states import TaskState
 
 DNSRR = "dnsrr"
 Pools = tuple[NetworkPool, ...]
@@ -109,4 +111,7 @@ def _still_in_use(view: View, service: Service) -> Iterable[VirtualIP]:
         if not task.ended
         for attachment in task.networks
     }
+    tasks = view.tasks_of_service(service.id)
+    if any(task.wanted and task.status.state is TaskState.NEW for task in tasks):
+        in_use.update(kept_networks(view, service))  # such a task is about to join them
     return [ip for ip in left if ip.network_id in in_use]

@@ -132,6 +132,18 @@ def undone(
     return _appending(view, before, after, entries, entry)
 
 
+def created_again(view: View, service: Service) -> tuple[Change, ...]:
+    """Return the change for a service that is restored after a failed change of its mode."""
+    app = journal_app(service)
+    entry = SpecEntry(
+        by=Writer.UNDO,
+        digest=spec_digest(service.spec),
+        after=newest_version(view, app),
+        app_version=last_version(view, app),
+    )
+    return _storing(view, service, (entry,))
+
+
 def converted(view: View, before: Service, job: Service) -> tuple[Change, ...]:
     """Return the change for a service that becomes a job. The job takes over its entry."""
     *entries, entry = entries_of(view, before)

@@ -11,6 +11,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
+from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
@@ -29,7 +30,7 @@ from shoal.model.api.apps.deploys import (
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import APP_DEPLOY, APP_RESTART, APP_ROLLBACK, APP_STOP
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
-from shoal.model.apps.warnings import is_warning
+from shoal.model.apps.warnings import is_downtime, is_warning, warning_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 
 
@@ -199,7 +200,10 @@ class RolloutClient:
                     self._note_progress(event.progress)
                     display.update(event.progress)
                 # A stop or restart warns of what it is about to do, so that comes first.
-                if is_warning(event.notice) and route not in (APP_STOP, APP_RESTART):
+                if is_downtime(event.notice):
+                    current_result().warnings.append(warning_of(event.notice))
+                    display.note(event.notice)
+                elif is_warning(event.notice) and route not in (APP_STOP, APP_RESTART):
                     self.warnings.append(event.notice)
                 elif event.notice:
                     display.note(event.notice)

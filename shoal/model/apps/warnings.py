@@ -12,6 +12,7 @@ from typing import NamedTuple
 from typing_extensions import override
 
 _PREFIX = "warning: "
+_DOWNTIME = "downtime: "
 
 
 class Notice(NamedTuple):
@@ -32,6 +33,16 @@ def warning_notices(warnings: Iterable[str]) -> tuple[str, ...]:
 
 def is_warning(notice: str) -> bool:
     return notice.startswith(_PREFIX)
+
+
+def downtime_warning(service: str, gap: str) -> str:
+    """Return the warning that a change makes a service unavailable for a while."""
+    return f"{_DOWNTIME}service {service}: {gap}"
+
+
+def is_downtime(notice: str) -> bool:
+    """Whether a warning announces downtime. Clients print those before the change begins."""
+    return notice.startswith(_PREFIX + _DOWNTIME)
 
 
 def warning_of(notice: str) -> str:

@@ -105,7 +105,7 @@ async def test_ingress_is_not_enabled_unless_requested(client: Client, router: R
         await ensure_ingress(RemoteCluster(client), [named], "", PlainDisplay())
 
 
-async def test_warnings_are_printed_once_after_the_result(
+async def test_warnings_are_printed_once_after_the_result_but_downtime_at_once(
     client: Client, router: Router, capsys: pytest.CaptureFixture[str]
 ) -> None:
     verdict = Verdict(
@@ -114,7 +114,7 @@ async def test_warnings_are_printed_once_after_the_result(
 
     async def respond(call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
-        for notice in ("warning: act", "know", "warning: act"):
+        for notice in ("warning: act", "warning: downtime: db", "know", "warning: act"):
             await stream.json(DeployEvent(notice=notice))
         await stream.json(DeployEvent(verdict=verdict))
         return stream.response
@@ -122,7 +122,7 @@ async def test_warnings_are_printed_once_after_the_result(
     router.add("POST", "/shoal/v1/apps/shop/deploy", respond)
     rollout = RolloutClient(client, "shop")
     assert await report(rollout, rollout.run(DeployRequest(document={}), PlainDisplay())) == 1
-    assert capsys.readouterr().err == "know\n\nit failed\nwarning: act\n"
+    assert capsys.readouterr().err == "warning: downtime: db\nknow\n\nit failed\nwarning: act\n"
 
 
 @pytest.fixture

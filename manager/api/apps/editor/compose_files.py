@@ -27,10 +27,11 @@ from manager.apps.history.source_history import app_files
 from manager.apps.history.stored_compose_files import file_changes, read_files
 from manager.apps.history.versions import missing_app, stored_versions
 from manager.apps.intents.kinds import Edit, Rollback
+from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.preview import difference, ingress_notices, preview
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
-from manager.apps.services.service_specs import named
+from manager.apps.services.service_specs import named, resolved
 from manager.operations.credentials import registry_auth_of
 from manager.operations.image_logins import caller_logins
 from manager.operations.lookup import find_service
@@ -47,6 +48,7 @@ from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.files.compose_files import WrittenProject, service_owner
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
@@ -305,7 +307,12 @@ class SourceHandlers:
     async def _preview_spec(self, service: Service, spec: ServiceSpec) -> Preview:
         today, masks = await self._copy(), await self._masks(app_of(service.spec.labels))
         now, ids = self._backend.clock.now(), self._operations.ids
-        return await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
+        shown = await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
+        if not shown.changes:
+            return shown
+        stored = resolved(today, spec, service)
+        gaps = await update_downtime(today, service, stored, self._ask_agent, now, ids)
+        return replace(shown, notices=(*shown.notices, *warning_notices(gaps)))
 
     async def _pinned(self, intent: Edit, services: Sequence[Service]) -> Edit:
         """Pin new images to digests. Like Docker's CLI, only warn if one is missing."""

@@ -158,7 +158,7 @@ def _service_obstacle(view: View, step: ServiceStep) -> str:
 
 def _notice(switch: DataSwitch) -> str:
     return (
-        f"the app stops while volume {switch.volume} is upgraded from PostgreSQL"
+        f"volume {switch.volume} is upgraded from PostgreSQL"
         f" {switch.present.major} to {switch.wanted.major}; the old files are kept as volume"
         f" {switch.copy} on {switch.hostname}"
     )

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import History
+from manager.apps.plan.steps import Action
 from manager.state.data_locks import work_of
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
@@ -43,8 +44,14 @@ def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutRe
 
 
 def _skipped(steps: Iterable[StoredStep]) -> str:
-    names = [s.key for s in steps if s.now.phase is Phase.FAILED and s.now.failure is None]
-    return f"; not deployed because of that: {first_names(names, _NAMED)}" if names else ""
+    left = [s for s in steps if s.now.phase is Phase.FAILED and s.now.failure is None]
+    groups = {
+        "not deployed because of that": [s.key for s in left if s.action != Action.REMOVE],
+        "not removed": [s.key for s in left if s.action == Action.REMOVE],
+    }
+    return "".join(
+        f"; {what}: {first_names(names, _NAMED)}" for what, names in groups.items() if names
+    )
 
 
 def _way_back(history: History, rollout: AppRollout) -> str:

@@ -35,7 +35,7 @@ from shoal.model.api.apps.deploys import (
 )
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.api.node_checks.tag_lookups import PresentTag
-from shoal.model.api.routes.shoal_routes import TAG_DIGEST
+from shoal.model.api.routes.shoal_routes import LISTENING_PORTS, TAG_DIGEST
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
@@ -119,6 +119,7 @@ class AppCluster:
         # Returns the status that a task gets instead of starting, if any.
         self.start_fault: Callable[[Task], TaskStatus | None] = lambda _: None
         self.silenced: set[TaskID] = set()  # their agents report nothing more
+        self.listening: dict[str, list[int]] = {}  # the ports of containers, by their IDs
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
         manager.outside.ask_agent = self.answer
         self.remover = AppRemover(manager.operations, manager.clock, APP)
@@ -221,6 +222,10 @@ class AppCluster:
             return self.node_files.answer(node, path)
         if path.startswith("/shoal/host-addresses"):
             return self.node_files.answer_addresses(node, path)
+        if path.startswith(LISTENING_PORTS.path(id="")) and path.endswith("?own=1"):
+            return 200, encode(
+                self.listening.get(path.rpartition("/")[2].partition("?")[0], [])
+            )
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
         if self.pulled and path.startswith("/images/"):

@@ -2,8 +2,10 @@
 
 import socket
 import struct
+from collections.abc import Sequence
 
 import pytest
+from msgspec.structs import replace
 
 from agent.network.desired_state import ClusterNetworks, Endpoint, Interface
 from agent.network.dns.network_views import ClusterViews, app_of_container, lookup_order
@@ -27,7 +29,9 @@ def service(network: NetworkID, app: str, key: str, *virtual_ips: str) -> Networ
     )
 
 
-def resolve(name: str, *services: NetworkService) -> str:
+def resolve(
+    name: str, *services: NetworkService, serving: Sequence[NetworkService] = ()
+) -> str:
     """Resolve a name in a task of `my_shop_web`, whose first network is the shared one."""
     web = service(SHARED, "my_shop", "web", "10.0.0.3")
     task = NetworkEndpoint(
@@ -39,6 +43,17 @@ def resolve(name: str, *services: NetworkService) -> str:
         mac="",
         service_id=web.service_id,
     )
+    backends = [
+        replace(
+            task,
+            network_id=one.network_id,
+            service_id=one.service_id,
+            task_id=TaskID("backend"),
+            addresses=("10.0.0.8",),
+            serving=True,
+        )
+        for one in serving
+    ]
     networks = ClusterNetworks(
         node_id=task.node_id,
         underlay=task.underlay,
@@ -46,7 +61,7 @@ def resolve(name: str, *services: NetworkService) -> str:
             SHARED: AssignedNetwork(id=SHARED, name=SHARED),
             OWN: AssignedNetwork(id=OWN, name=OWN, labels={APP_LABEL: "my_shop"}),
         },
-        endpoints={task.key: task},
+        endpoints={one.key: one for one in (task, *backends)},
         services={f"{s.network_id}/{s.service_id}": s for s in (*services, web)},
     )
     interface = Interface(network=SHARED, addresses=("10.0.0.9/24",))
@@ -82,3 +97,14 @@ def test_app_network_takes_precedence_among_other_apps_services() -> None:
 def test_other_app_resolves_by_full_name_or_network_suffix(name: str) -> None:
     blog, shop = service(SHARED, "blog", "db", BLOG), service(OWN, "my_shop", "db", SHOP)
     assert resolve(name, blog, shop) == BLOG
+
+
+@pytest.mark.parametrize(("old", "new"), [(OWN, SHARED), (SHARED, OWN)])
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_moving_service_resolves_on_its_new_network_once_a_task_serves_there(
+    old: NetworkID, new: NetworkID, has_moved: bool
+) -> None:
+    leaving = replace(service(old, "my_shop", "api", SHOP), app="my_shop", is_leaving=True)
+    joining = replace(service(new, "my_shop", "api", BLOG), app="my_shop")
+    found = resolve("api", leaving, joining, serving=(leaving, *[joining] * has_moved))
+    assert found == (BLOG if has_moved else SHOP)

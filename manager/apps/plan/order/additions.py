@@ -1,0 +1,98 @@
+"""Makes a service switch to its new version only after what it needs was added. Pure.
+
+`depends_on` is often missing, and by default waits only for a container to start. That suits a
+first deploy, but a running service would answer with errors until its new backend is ready.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import Condition, Dependency
+from manager.apps.plan.canary.live_changes import with_dependencies
+from manager.apps.plan.order.change import AppChange, names_on
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.state.kept_networks import aliases_of, missing_in
+from manager.state.lifecycle.one_shots import is_reachable
+from shoal.model.defaults import is_job
+from shoal.model.sidecars import owner_names
+
+_MAX_PROVIDERS = 32
+"""For each service, so that the record of a large app's rollout stays small."""
+
+
+def with_providers(change: AppChange) -> dict[str, ServiceStep]:
+    """Return the steps, each depending on the services that add a name which it needs."""
+    return _Additions(change).steps()
+
+
+class _Additions:
+    def __init__(self, change: AppChange) -> None:
+        self._change = change
+        self._steps = dict(change.steps)
+        self._adding = [step for step in change.steps.values() if self._adds_names(step)]
+        self._callees: dict[str, set[str]] = {}
+        self._drops_service = any(s.action is Action.REMOVE for s in change.steps.values())
+
+    def _adds_names(self, step: ServiceStep) -> bool:
+        if step.action in (Action.KEEP, Action.REMOVE) or is_job(step.spec):
+            return False
+        return step.before is None or bool(missing_in(step.before.spec, aliases_of(step.spec)))
+
+    def steps(self) -> dict[str, ServiceStep]:
+        change = self._change
+        in_use = [s for s in change.steps.values() if self._adding and change.is_in_use(s)]
+        takers = sorted({name for step in in_use for name in change.route_takers(step)})
+        switching = list(dict.fromkeys((*(step.spec.name for step in in_use), *takers)))
+        for name in switching:  # grows during the loop, by the services that these need
+            if self._steps[name].action in (Action.KEEP, Action.REMOVE):
+                continue
+            for provider in list(self._needed_by(change.steps[name]))[:_MAX_PROVIDERS]:
+                if self._await(name, provider) and provider not in switching:
+                    switching.append(provider)
+        return self._steps
+
+    def _needed_by(self, client: ServiceStep) -> Iterator[str]:
+        change = self._change
+        networks = change.networks_of(change.after, client.spec)
+        had = change.present_aliases(client)
+        for provider in self._adding:
+            name = provider.spec.name
+            if provider is client or name in owner_names(client.spec):
+                continue
+            present = aliases_of(provider.before.spec) if provider.before else {}
+            added = names_on(name, aliases_of(provider.spec), networks)
+            added -= names_on(name, present, networks)
+            takes_alias = not added.isdisjoint(names_on(client.spec.name, had, had))
+            if takes_alias or (added and self._calls(client, provider)):
+                yield name
+
+    def _calls(self, client: ServiceStep, provider: ServiceStep) -> bool:
+        """Whether the client needs the provider, as far as their specs show.
+
+        A name that is only in the image shows nowhere. So a service with a domain or port is
+        taken to call a backend that moves, or that may replace a dropped one.
+        """
+        if client.spec.name in self._callees_of(provider):
+            return any(wait.service == provider.spec.name for wait in client.depends_on)
+        if provider.spec.name in self._callees_of(client):
+            return True
+        is_new = provider.before is None and not self._drops_service
+        return is_reachable(client.spec) and not (is_new or is_reachable(provider.spec))
+
+    def _callees_of(self, step: ServiceStep) -> set[str]:
+        if step.spec.name not in self._callees:
+            self._callees[step.spec.name] = self._change.new_callees(step)
+        return self._callees[step.spec.name]
+
+    def _await(self, name: str, provider: str) -> bool:
+        """Make a step wait for a provider's success, unless the provider waits for it."""
+        step = self._steps[name]
+        if name in with_dependencies(self._steps, [provider]):
+            return False
+        waits = step.depends_on
+        if all(wait.service != provider for wait in waits):
+            waits = (*waits, Dependency(service=provider, condition=Condition.HEALTHY))
+        order = replace(step.order, providers=(*step.order.providers, provider))
+        self._steps[name] = replace(step, depends_on=waits, order=order)
+        return True

@@ -1,0 +1,140 @@
+"""Forecasts the downtime that a plan cannot avoid. Pure."""
+
+from collections.abc import Iterator
+
+from manager.apps.plan.order.change import AppChange, Circumstances, names_on
+from manager.apps.plan.order.drops import Drops
+from manager.apps.plan.order.stop_first import why_all_stop
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.state.kept_networks import aliases_of, described, missing_in
+from shoal.model.apps.versions import short_name
+from shoal.model.apps.warnings import downtime_warning
+from shoal.model.defaults import endpoint_of, host_ports, is_job, mode_of, protocol_of
+from shoal.model.formats.wording import first_names
+from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
+
+_NAMED = 5
+
+
+def downtime(change: AppChange, known: Circumstances, drops: Drops) -> list[str]:
+    """Return a warning for each gap in which a service that answers requests now will not."""
+    forecast = _Forecast(change, known, drops)
+    return [
+        downtime_warning(short_name(step.spec), gap)
+        for step in change.steps.values()
+        if step.spec.name in known.listening and change.running(step)
+        for gap in forecast.gaps(step)
+    ]
+
+
+def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceStep) -> bool:
+    """Whether it matters to the order or the forecast if a service listens on a port."""
+    if not change.running(step):
+        return False
+    if known.stops_app or step.action in (Action.REMOVE, Action.RECREATE):
+        return True
+    drops_names = missing_in(step.spec, change.present_aliases(step))
+    return bool(drops_names or _why_down(change, known, step))
+
+
+def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
+    """Return why the service is without a task for a while; "" if it is not."""
+    name = step.spec.name
+    if step.action is Action.RECREATE and step.before and not is_job(step.spec):
+        old, new = (mode_of(spec).value for spec in (step.before.spec, step.spec))
+        return f"a change from {old} to {new} removes the service, and creates it again"
+    is_update = step.action is Action.UPDATE
+    replaces_all = is_update and len(change.old_tasks(step)) == len(change.running(step))
+    if replaces_all and (why := why_all_stop(change, step, is_in_place=name in known.in_place)):
+        return why
+    owners = () if step.action is Action.REMOVE else owner_names(step.spec)
+    for owner in filter(None, map(change.steps.get, owners)):
+        if change.running(owner) and _why_down(change, known, owner):
+            return f"it shares a namespace with {short_name(owner.spec)}, which stops first"
+    return ""
+
+
+class _Forecast:
+    def __init__(self, change: AppChange, known: Circumstances, drops: Drops) -> None:
+        self._change = change
+        self._known = known
+        self._drops = drops
+
+    def gaps(self, step: ServiceStep) -> Iterator[str]:
+        name = step.spec.name
+        if self._known.stops_app:
+            yield "it is unavailable while the app is stopped and its data is replaced"
+        elif step.action is Action.REMOVE:
+            if why := self._drops.first.get(name):
+                yield f"it is removed before the new version runs, because {why}"
+        else:
+            if why := _why_down(self._change, self._known, step):
+                yield f"it is unavailable until its new task is ready: {why}"
+            yield from self._port_gaps(step)
+            yield from self._network_gaps(step)
+            yield from self._left_out_gaps(step)
+
+    def _port_gaps(self, step: ServiceStep) -> Iterator[str]:
+        """A port that is only dropped is meant to close."""
+        old, new = _published(step.before.spec) if step.before else set(), _published(step.spec)
+        for port in sorted(old - new):
+            takers = [
+                short_name(other.spec)
+                for other in self._change.steps.values()
+                if other.action is not Action.REMOVE and port in _published(other.spec)
+            ]
+            if takers:
+                yield (
+                    f"port {port} is unavailable until {takers[0]} is ready, because two"
+                    " services cannot publish it at once"
+                )
+            elif new - old:
+                yield (
+                    f"port {port} closes as soon as the update begins, while"
+                    f" {first_names(sorted(new - old), _NAMED)} may not answer yet. To avoid"
+                    " that, publish both for one deploy"
+                )
+
+    def _network_gaps(self, step: ServiceStep) -> Iterator[str]:
+        change, name = self._change, step.spec.name
+        order, own = self._drops.orders[name], aliases_of(step.spec)
+        if lost := self._drops.lost.get(name):
+            clients = [short_name(change.steps[client].spec) for client in order.cuts_off]
+            dropped = described(change.view, step.spec, lost)
+            yield (
+                f"the old tasks of {first_names(clients, _NAMED)} cannot reach it until they"
+                f" are replaced, because it cannot keep {dropped}. To"
+                " avoid that, list the old and the new one under networks for one deploy"
+            )
+        left = {network: () for network in order.kept if network not in own}
+        if not left or order.keeps_earlier:
+            return
+        if why := why_all_stop(change, step, is_in_place=name in self._known.in_place):
+            networks = described(change.view, step.spec, left)
+            yield f"it restarts at the end to leave {networks}: {why}"
+
+    def _left_out_gaps(self, step: ServiceStep) -> Iterator[str]:
+        """A network is kept only for clients that the rollout replaces."""
+        change, name = self._change, step.spec.name
+        if step.action is not Action.UPDATE or not (self._known.left_out and step.before):
+            return
+        present, wanted = aliases_of(step.before.spec), aliases_of(step.spec)
+        clients = [
+            short_name(caller.spec)
+            for caller in (change.present_callers.get(name, ()) if present != wanted else ())
+            if caller.spec.name in self._known.left_out
+            if names_on(name, present, networks := change.networks_of(change.view, caller.spec))
+            - names_on(name, wanted, networks)
+        ]
+        if clients:
+            yield (
+                f"{first_names(sorted(clients), _NAMED)} may not reach it any more, because"
+                " this deploy changes its networks or aliases alone. To avoid that, deploy"
+                " them together"
+            )
+
+
+def _published(spec: ServiceSpec) -> set[str]:
+    ports = (*endpoint_of(spec).ports, *host_ports(spec))
+    return {f"{p.published_port}/{protocol_of(p)}" for p in ports if p.published_port}

@@ -1,0 +1,245 @@
+"""Decides what a new version drops, who may still need it, and when it may go. Pure.
+
+A version drops services, and networks and aliases of the services that remain. The *clients*
+are the services whose old tasks can reach something that is dropped, and those that take over a
+dropped service's domains or names. `Drops` decides once, for the plan. The forecast of downtime
+reads the result, and so does the rollout, which asks `need_of` at each step.
+"""
+
+from collections.abc import Iterator, Mapping
+from enum import Enum, IntEnum, auto
+from functools import cached_property
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.apps.plan.order.change import AppChange, Circumstances, names_on
+from manager.apps.plan.order.conflicts import Conflicts
+from manager.apps.plan.order.stop_first import keeps_data, why_all_stop
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.alarm import Alarm
+from manager.orchestration.tasks.slots import stopping, unreachable
+from manager.state.kept_networks import (
+    aliases_of,
+    has_own_networks,
+    kept_aliases,
+    merged,
+    missing_in,
+)
+from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.stop_times import stop_limit
+from manager.state.view import View
+from shoal.model.apps.change_order import NamesByNetwork
+from shoal.model.defaults import is_job, update_rule
+from shoal.model.ids import NetworkID
+from shoal.model.objects import Task
+from shoal.model.rollouts import Phase, StepState
+from shoal.model.services.endpoint_options import has_fixed_address
+from shoal.model.sidecars import owner_names
+from shoal.model.states import FailureAction
+
+_MAX_CUT_OFF = 32
+
+
+class Drops:
+    """What one plan drops.
+
+    Attributes:
+        first: the dropped services that go before others although they may be needed, each
+            with the reason.
+        lost: by service, the networks and aliases that clients need, but it cannot keep.
+        orders: the result for each step.
+    """
+
+    def __init__(self, change: AppChange, known: Circumstances) -> None:
+        self._change = change
+        self._known = known
+        self.first: dict[str, str] = {}
+        self.lost: dict[str, NamesByNetwork] = {}
+        self.orders = {name: step.order for name, step in change.steps.items()}
+        for step in change.steps.values():
+            if step.action is Action.REMOVE:
+                self._drop_service(step)
+            elif step.action is Action.RECREATE:
+                self._change_mode(step)
+        for step in change.steps.values():
+            if step.action in (Action.UPDATE, Action.KEEP):
+                self._drop_names(step)
+
+    def _set(self, name: str, **fields: object) -> None:
+        self.orders[name] = replace(self.orders[name], **fields)
+
+    @cached_property
+    def _conflicts(self) -> Conflicts:
+        return Conflicts(self._change, self._known)
+
+    def _drop_service(self, dropped: ServiceStep) -> None:
+        """Let a dropped service stay for its clients, or make the others wait until it is gone.
+
+        One that listens on no port, such as a scheduler, must not run beside its successor.
+        """
+        change, name = self._change, dropped.spec.name
+        conflicts = dict(self._conflicts.of(dropped))
+        is_server = name in self._known.listening and change.is_in_use(dropped)
+        if is_server and not (conflicts or self._known.stops_app):
+            self._set(name, stays=True)
+            for client in self._clients_of(dropped):
+                self._set(client, is_client=True)
+            return
+        if is_server and conflicts:
+            self.first[name] = next(iter(conflicts.values()))
+        for other, step in change.steps.items():
+            if other in conflicts or step.action is Action.CREATE:
+                self._set(other, awaits_removals=True)
+
+    def _clients_of(self, dropped: ServiceStep) -> set[str]:
+        """Return the services whose old tasks reach a dropped one, and its successors."""
+        change, name = self._change, dropped.spec.name
+        networks = change.networks_of(change.view, dropped.spec)
+        clients = change.route_takers(dropped)
+        clients.update(
+            n for n, s in change.steps.items() if change.taken_names(dropped.spec, s)
+        )
+        for other, own in change.old_clients.items():
+            before = change.steps[other].before
+            is_sidecar = before is not None and name in owner_names(before.spec)
+            if other != name and (is_sidecar or not networks.isdisjoint(own)):
+                clients.add(other)
+        return clients
+
+    def _change_mode(self, step: ServiceStep) -> None:
+        rolls_back = update_rule(step.spec).failure_action is FailureAction.ROLLBACK
+        if step.before is None or self._known.stops_app or is_job(step.spec):
+            return
+        if rolls_back and self._change.is_in_use(step):
+            self._set(step.spec.name, old_spec=step.before.spec)
+
+    def _drop_names(self, step: ServiceStep) -> None:
+        """Keep a service's dropped networks and aliases, if an old task would lose a name."""
+        change, name = self._change, step.spec.name
+        dropped = missing_in(step.spec, change.present_aliases(step))
+        if not dropped or step.before is None:
+            return
+        earlier = missing_in(step.spec, kept_aliases(change.view, step.before))
+        needed = {} if self._known.stops_app else dict(self._clients_by_network(step, dropped))
+        kept = {
+            network: dropped[network] for network in needed if self._can_keep(step, network)
+        }
+        lost = [network for network in needed if network not in (*kept, *earlier)]
+        if lost:
+            self.lost[name] = {network: dropped[network] for network in lost}
+        cut_off = sorted({client for network in lost for client in needed[network]})
+        self._set(
+            name,
+            kept=merged(earlier, kept),
+            keeps_earlier=bool(earlier) and not self._known.is_whole,
+            cuts_off=tuple(cut_off[:_MAX_CUT_OFF]),
+        )
+        for network in needed.keys() - lost:
+            for client in needed[network]:
+                self._set(client, is_client=True)
+
+    def _clients_by_network(
+        self, step: ServiceStep, dropped: NamesByNetwork
+    ) -> Iterator[tuple[str, list[str]]]:
+        """Yield the networks with dropped names that old tasks of other services depend on.
+
+        The service's providers are replaced before it is written, and lose nothing.
+        """
+        change, name = self._change, step.spec.name
+        if not change.is_in_use(step):
+            return
+        present, wanted = change.present_aliases(step), aliases_of(step.spec)
+        losing = {
+            other: networks
+            for other, networks in change.old_clients.items()
+            if other != name and other not in step.order.providers
+            if names_on(name, present, networks) - names_on(name, wanted, networks)
+            if change.steps[other].action is not Action.REMOVE or self.orders[other].stays
+        }
+        for network in dropped:
+            if clients := [other for other in losing if network in losing[other]]:
+                yield network, clients
+
+    def _can_keep(self, step: ServiceStep, identity: str) -> bool:
+        """Leaving a network later replaces the tasks again, which must cost no second stop.
+
+        A hold has no end, so there a second stop is the smaller harm.
+        """
+        view, known = self._change.view, self._known
+        if not (known.can_keep_networks and has_own_networks(step.spec) and step.before):
+            return False
+        if identity in aliases_of(step.spec):
+            return True
+        network = view.network(NetworkID(identity))
+        if network is None or network.spec.driver != "overlay":
+            return False
+        if has_fixed_address(step.before.spec):
+            return False
+        stops = why_all_stop(self._change, step, is_in_place=step.spec.name in known.in_place)
+        return known.is_held or not (stops or keeps_data(view, step))
+
+
+class Dropped(IntEnum):
+    """What a version drops, in the order of removal: each kind may call the later ones."""
+
+    FRONTEND = 0
+    """A service with a domain or a published port."""
+    BACKEND = 1
+    NAME = 2
+    """A network or an alias of a service that remains."""
+
+
+def kind_of(removal: ServiceStep) -> Dropped:
+    return Dropped.FRONTEND if is_reachable(removal.spec) else Dropped.BACKEND
+
+
+class Need(Enum):
+    """Whether the clients of a rollout still need what its version drops."""
+
+    NONE = auto()
+    UNTIL_REPLACED = auto()
+    LASTING = auto()
+    """A client has failed or was skipped, so its old version remains."""
+
+
+class Needed(NamedTuple):
+    """A `Need`, with the full names of the clients that cause it."""
+
+    need: Need
+    clients: tuple[str, ...] = ()
+
+
+def need_of(
+    view: View,
+    steps: Mapping[str, ServiceStep],
+    states: Mapping[str, StepState],
+    alarm: Alarm,
+    dropped: Dropped,
+) -> Needed:
+    """Return which clients of a rollout still need something that its version drops."""
+    failed, unfinished = [], []
+    for name, step in steps.items():
+        if not step.order.is_client:
+            continue
+        if step.action is Action.REMOVE and (not step.order.stays or kind_of(step) >= dropped):
+            continue
+        if states[name].phase is Phase.FAILED:
+            failed.append(name)
+        elif states[name].phase is not Phase.SUCCEEDED or _has_stopping_task(view, name, alarm):
+            unfinished.append(name)
+    if failed:
+        return Needed(Need.LASTING, tuple(failed))
+    return Needed(Need.UNTIL_REPLACED, tuple(unfinished)) if unfinished else Needed(Need.NONE)
+
+
+def _has_stopping_task(view: View, name: str, alarm: Alarm) -> bool:
+    """Whether an old task of a service may still be finishing its requests."""
+
+    def may_run(task: Task) -> bool:
+        if not stopping(task) or unreachable(view, task):
+            return False
+        return not alarm.expired(task.updated_at, stop_limit(view, task.service_spec))
+
+    service = view.service_named(name)
+    return service is not None and any(map(may_run, view.tasks_of_service(service.id)))

@@ -1,0 +1,192 @@
+"""Adds the order of its steps, and the warnings about downtime, to a plan."""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.apps.plan.dry_run import after_changes, fits_dry_run
+from manager.apps.plan.order.additions import with_providers
+from manager.apps.plan.order.change import AppChange, Circumstances
+from manager.apps.plan.order.conflicts import has_reservations
+from manager.apps.plan.order.downtime import downtime, may_be_interrupted
+from manager.apps.plan.order.drops import Drops
+from manager.apps.plan.order.refusals import refused_pairs
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.render.target import Target
+from manager.state.capabilities import managers_have
+from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.view import View
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from shoal.common.aio.concurrent import run_all
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import SHOAL
+from shoal.model.api.routes.shoal_routes import LISTENING_PORTS
+from shoal.model.capabilities import Capability
+from shoal.model.changes import Change, Update
+from shoal.model.defaults import update_rule
+from shoal.model.ids import IdSource
+from shoal.model.objects import Service
+from shoal.model.sidecars import is_sidecar
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState, UpdateOrder
+from shoal.model.stored_causes import NO_ROOM, Why, parse_cause
+
+_ANSWER_SECONDS = 2.0
+
+
+async def with_order(
+    view: Tables, target: Target, plan: DeployPlan, ask: AskAgent, now: datetime, ids: IdSource
+) -> DeployPlan:
+    """Return the plan as add, switch, remove."""
+    known = Circumstances(
+        stops_app=target.intent.swap is not None,
+        is_held=target.intent.canary.holds,
+        is_whole=target.is_whole,
+        left_out=frozenset(s.name for s in (target.deploy.unchosen if target.deploy else ())),
+        # COMPAT(peer 0.6): A leader before 0.7 would neither apply nor end a kept network.
+        can_keep_networks=managers_have(view, Capability.KEPT_NETWORKS),
+    )
+    ordering = _Ordering(view, (*plan.placement_changes, *plan.all_changes), now, ids)
+    steps, warnings = await ordering.of(plan.services, known, ask)
+    return replace(plan, services=steps, warnings=(*plan.warnings, *warnings))
+
+
+async def update_downtime(
+    view: Tables,
+    before: Service,
+    spec: ServiceSpec,
+    ask: AskAgent,
+    now: datetime,
+    ids: IdSource,
+) -> list[str]:
+    """Return the warnings about downtime for the preview of one service's update."""
+    step = ServiceStep(action=Action.UPDATE, spec=spec, before=before)
+    updated = replace(before, spec=spec, spec_version=before.spec_version + 1)
+    ordering = _Ordering(view, [Update(updated)], now, ids)
+    _, warnings = await ordering.of([step], Circumstances(), ask)
+    return warnings
+
+
+class _Ordering:
+    """Collects the facts that `Drops` needs. The pure work runs in threads."""
+
+    def __init__(
+        self, view: Tables, changes: Sequence[Change], now: datetime, ids: IdSource
+    ) -> None:
+        self._view = view
+        self._changes = changes
+        self._now = now
+        self._ids = ids
+
+    async def of(
+        self, steps: Sequence[ServiceStep], known: Circumstances, ask: AskAgent
+    ) -> tuple[tuple[ServiceStep, ...], list[str]]:
+        """Return the steps with their order, and the warnings about downtime."""
+        change, known, unknown = await asyncio.to_thread(self._examine, steps, known)
+        known = await _with_ports(change, known, unknown, ask)
+        return await asyncio.to_thread(_decide, change, known)
+
+    def _examine(
+        self, steps: Sequence[ServiceStep], known: Circumstances
+    ) -> tuple[AppChange, Circumstances, list[ServiceStep]]:
+        """Return what the store shows, and the services about which nodes must be asked."""
+        after = Draft(self._view)
+        after.apply(self._changes)
+        change = AppChange(self._view, after, steps)
+        change = AppChange(self._view, after, with_providers(change).values())
+        known = self._with_room(change, known)._replace(refused=refused_pairs(change))
+        servers = {s.spec.name for s in steps if s.before and is_reachable(s.before.spec)}
+        affected = [s for s in change.steps.values() if may_be_interrupted(change, known, s)]
+        servers.update(
+            step.spec.name
+            for step in affected
+            if step.spec.name not in servers and step.spec.name in change.present_callers
+        )
+        unknown = [
+            step
+            for step in affected
+            if step.spec.name not in servers
+            or (step.action is Action.REMOVE and is_sidecar(step.spec))
+        ]
+        return change, known._replace(listening=frozenset(servers)), unknown
+
+    def _with_room(self, change: AppChange, known: Circumstances) -> Circumstances:
+        """Run the scheduler on a copy of the cluster, if the plan may lack room."""
+        steps = [step for step in change.steps.values() if change.running(step)]
+        dropped = {s.before.id for s in steps if s.before and s.action is Action.REMOVE}
+        reserving = [s for s in steps if s.replaces_tasks and has_reservations(s.spec)]
+        if not (dropped or reserving) or not fits_dry_run(self._view, self._changes):
+            return known
+        beside = [one for one in self._changes if one.object.id not in dropped]
+        later = after_changes(self._view, beside, self._now, self._ids)
+        crowded = _without_room(later, change.steps) if dropped else frozenset()
+        if crowded:
+            later = after_changes(self._view, self._changes, self._now, self._ids)
+            crowded -= _without_room(later, change.steps)
+        in_place = (step.spec.name for step in reserving if self._stopped_first(later, step))
+        return known._replace(crowded=crowded, in_place=frozenset(in_place))
+
+    def _stopped_first(self, later: View, step: ServiceStep) -> bool:
+        """Whether a start-first update had to stop an old task to make room."""
+        if step.before is None or update_rule(step.spec).order is UpdateOrder.STOP_FIRST:
+            return False
+        return any(
+            parse_cause(task.reason).kind is Why.IMAGE_FIRST and not self._view.task(task.id)
+            for task in later.tasks_of_service(step.before.id)
+        )
+
+
+def _decide(
+    change: AppChange, known: Circumstances
+) -> tuple[tuple[ServiceStep, ...], list[str]]:
+    drops = Drops(change, known)
+    ordered = (replace(step, order=drops.orders[name]) for name, step in change.steps.items())
+    return tuple(ordered), downtime(change, known, drops)
+
+
+def _without_room(view: View, names: Iterable[str]) -> frozenset[str]:
+    """Return the services with a task that lacks resources or an IP address."""
+    return frozenset(
+        service.spec.name
+        for service in filter(None, map(view.service_named, names))
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and task.status.state <= TaskState.PENDING
+        if parse_cause(task.status.err).find(*NO_ROOM)
+    )
+
+
+async def _with_ports(
+    change: AppChange, known: Circumstances, steps: Sequence[ServiceStep], ask: AskAgent
+) -> Circumstances:
+    """Ask one node of each service on which ports its task listens."""
+    queries = NodeQueries(ask, _ANSWER_SECONDS)
+
+    async def ports_of(step: ServiceStep) -> list[int] | None:
+        task = change.running(step)[0]
+        if task.node_id is None or task.status.container is None:
+            return None
+        path = LISTENING_PORTS.path(id=task.status.container.container_id)
+        return await queries.read_or_none(task.node_id, f"{path}?own=1", list[int])
+
+    with acting_as(SHOAL):  # a deployer's plan needs the answer too
+        answers = await run_all(map(ports_of, steps))
+    listening, ports = set(known.listening), dict[str, list[int]]()
+    for step, answer in zip(steps, answers, strict=True):
+        if answer is not None:
+            ports[step.spec.name] = answer
+        # COMPAT(peer 0.6): A node before 0.7 has no answer, like one that does not respond.
+        # Most services with a health check are servers.
+        if answer or (answer is None and _has_health_check(step.spec)):
+            listening.add(step.spec.name)
+    return known._replace(listening=frozenset(listening), ports=ports)
+
+
+def _has_health_check(spec: ServiceSpec) -> bool:
+    container = spec.task_template.container_spec
+    check = container.healthcheck if container is not None else None
+    return check is not None and bool(check.test) and check.test[0] != "NONE"

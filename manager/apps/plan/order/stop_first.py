@@ -1,0 +1,106 @@
+"""Says why an update leaves a service without a running task. Pure."""
+
+from manager.apps.plan.order.change import AppChange
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.orchestration.tasks.slots import slot_key_of
+from manager.orchestration.tasks.update_rules import starts_first
+from manager.state.member_groups import group_of
+from manager.state.view import View, adopted_volumes
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import (
+    Mode,
+    host_ports,
+    is_on_host_network,
+    mode_of,
+    mounts_in,
+    replicas_of,
+    update_rule,
+)
+from shoal.model.run_options import run_options
+from shoal.model.services.endpoint_options import has_fixed_address
+from shoal.model.shoal_labels import OVERLAP, is_on
+from shoal.model.sidecars import network_owner
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateOrder
+from shoal.model.volumes.data_mounts import data_mounts
+
+_START_FIRST = "deploy.update_config.order: start-first"
+
+
+def keeps_data(view: View, step: ServiceStep) -> bool:
+    """Whether the service has data that only one task at a time may open."""
+    has_files = data_mounts(step.spec) and not is_on(step.spec.labels, OVERLAP)
+    return bool(has_files or adopted_volumes(view, step.before))
+
+
+def why_all_stop(change: AppChange, step: ServiceStep, *, is_in_place: bool) -> str:
+    """Return why new tasks for the service mean downtime, with advice; "" if they do not.
+
+    `is_in_place`: no node has room for a new task beside the old one.
+    """
+    service, running = change.updated(step), change.running(step)
+    if service is None or not running or _gets_new_owner(change, step):
+        return ""
+    spec, count = step.spec, len(running)
+    if mode_of(spec) is Mode.REPLICATED:
+        count = min(count, replicas_of(spec))
+    if not count:
+        return ""
+    if starts_first(change.view, service, slot_key_of(running[0])) and not is_in_place:
+        return ""
+    if count > 1 and not 0 < update_rule(spec).parallelism < count:
+        return (
+            f"all {count} replicas stop together. To replace one at a time, set"
+            " deploy.update_config.parallelism: 1"
+        )
+    if count > 1 and not _has_node_ports(spec):
+        return ""
+    cause = _why_stop_first(change.view, step, is_in_place=is_in_place)
+    tasks = "its only task stops" if count == 1 else "each node's task stops"
+    return f"{tasks} before the new one starts, because {cause}"
+
+
+def _gets_new_owner(change: AppChange, step: ServiceStep) -> bool:
+    """Such a sidecar moves with its owner, whose order then decides."""
+    owner = change.steps.get(network_owner(step.spec))
+    is_changed = owner is not None and owner.action is not Action.KEEP
+    return owner is not None and is_changed and (owner.replaces_tasks or owner.before is None)
+
+
+def _has_node_ports(spec: ServiceSpec) -> bool:
+    """Whether clients reach each task at its node's own port, so that no other one steps in."""
+    is_published = any(port.published_port for port in host_ports(spec))
+    return is_published or is_on_host_network(spec.task_template)
+
+
+def _why_stop_first(view: View, step: ServiceStep, *, is_in_place: bool) -> str:
+    spec = step.spec
+    written = [
+        mount.source for mount in mounts_in(spec) if mount.source and not mount.read_only
+    ]
+    placement = spec.task_template.placement
+    if _has_node_ports(spec):
+        return "two tasks cannot share a port of their node"
+    if has_fixed_address(spec):
+        return "two tasks cannot share its fixed IP address"
+    if adopted := adopted_volumes(view, step.before):
+        return (
+            f"two tasks cannot share its anonymous volume at {min(adopted.names, default='')}"
+        )
+    if written and not is_on(spec.labels, OVERLAP):
+        return (
+            f"it writes to {written[0]}. If two versions of the program can share those files,"
+            " which no database can, set x-shoal-overlap: true"
+        )
+    if "device" in run_options(spec.labels):
+        return "two tasks cannot share its device"
+    if is_in_place:
+        return "no node has room for both. To avoid that, lower deploy.resources.reservations"
+    if update_rule(spec).order is UpdateOrder.START_FIRST:
+        owner = view.service_named(network_owner(spec))
+        return f"both would use the ports of {short_name(owner.spec if owner else spec)}"
+    if group_of(view, spec) is not None:
+        return "a member of a cluster must not run twice"
+    if placement is not None and placement.max_replicas:
+        return f"it has max_replicas_per_node. To avoid that, set {_START_FIRST}"
+    return f"it is stop-first. To avoid that, set {_START_FIRST}"

@@ -1,0 +1,117 @@
+"""Removes what a rollout's version drops, once no client needs it any more. Pure."""
+
+from collections.abc import Callable, Iterable
+from functools import cache
+
+from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
+from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
+from manager.apps.rollout.states import Effect
+from manager.state.kept_networks import aliases_of, described, kept_aliases
+from shoal.model.apps.change_order import KeptNetworks
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.formats.wording import first_names
+from shoal.model.rollouts import Phase
+
+_NAMED = 5
+
+
+class Removals:
+    """The dropped services, networks and aliases of a rollout, during one step.
+
+    `is_deferred` tells whether a service waits for the promotion of a canary.
+    """
+
+    def __init__(
+        self, at: Situation, services: Peers, is_deferred: Callable[[str], bool]
+    ) -> None:
+        self._at, self._view = at, at.view
+        self._services = services
+        self._first = [
+            service
+            for name, service in services.items()
+            if service.is_removal and not at.rollout.steps[name].order.stays
+            if not is_deferred(name)
+        ]
+        self._need = cache(self._find_need)
+
+    def _find_need(self, dropped: Dropped) -> Needed:
+        states = {name: service.state for name, service in self._services.items()}
+        return need_of(self._view, self._at.rollout.steps, states, self._at.alarm, dropped)
+
+    def delays(self, service: ServiceDecider) -> bool:
+        """Whether a service may not be written or removed yet. If so, it shows why."""
+        order = service.step.order
+        if order.awaits_removals and (left := [s.name for s in self._first if not s.is_done]):
+            service.wait_for(f"{first_names(left, _NAMED)} to be removed")
+            return True
+        if not order.stays:
+            return False
+        need, clients = self._need(kind_of(service.step))
+        if need is Need.UNTIL_REPLACED:
+            service.wait_for(f"{self._listed(clients)} to do without it")
+        elif need is Need.LASTING:
+            self._leave(service, self._listed(clients))
+        return need is not Need.NONE
+
+    def _leave(self, service: ServiceDecider, clients: str) -> None:
+        service.skip(f"it stays because the deploy of {clients} has not succeeded", "Kept")
+        self._warn(
+            f"service {service.name} is not in the new version, but keeps running, because"
+            f" the deploy of {clients} has not succeeded. The next deploy with --remove-orphans"
+            " that succeeds removes it"
+        )
+
+    def release_networks(self) -> bool:
+        """End the kept networks and aliases that nobody needs; return whether none is open."""
+        if self._at.rollout.stored is None:
+            return True
+        done = [service for service in self._services.values() if service.is_done]
+        for service in done:
+            self._report_cut_off(service)
+        return all([self._release(service) for service in done])  # noqa: C419 - each one acts
+
+    def _release(self, own: ServiceDecider) -> bool:
+        view, service = self._view, own.service
+        if service is None or view.keyed(KeptNetworks, service.id) is None:
+            return True
+        if kept := kept_aliases(view, service):
+            need, _ = self._need(Dropped.NAME)
+            if (
+                need is Need.LASTING
+                or own.phase is Phase.FAILED
+                or own.step.order.keeps_earlier
+            ):
+                self._warn(
+                    f"service {own.name} keeps {described(view, service.spec, kept)} for the"
+                    " old version of other services, until a deploy or rollback of the whole"
+                    " app succeeds"
+                )
+                return True
+            if need is Need.UNTIL_REPLACED:
+                return False
+        if (refusal := own.refusal_of(Effect.RELEASE_NETWORKS)) is not None:
+            self._warn(f"service {own.name} keeps its earlier networks and aliases: {refusal}")
+            return True
+        return own.write(Effect.RELEASE_NETWORKS)
+
+    def _report_cut_off(self, own: ServiceDecider) -> None:
+        """Say if a client stays at its old version, which cannot reach the service any more."""
+        order, service = own.step.order, own.service
+        if not order.cuts_off or service is None:
+            return
+        if aliases_of(service.spec) != aliases_of(own.step.spec):
+            return  # it was not written, or was rolled back
+        failed = [name for name in order.cuts_off if self._services[name].phase is Phase.FAILED]
+        for name in failed:
+            app = self._at.rollout.stored.app if self._at.rollout.stored else ""
+            self._warn(
+                f"the old version of {self._services[name].name} cannot reach {own.name},"
+                " which has its new networks and is not rolled back by itself. Deploy a"
+                f" correction, or run `shoal rollback {app}`"
+            )
+
+    def _warn(self, warning: str) -> None:
+        self._at.notices.extend(warning_notices([warning]))
+
+    def _listed(self, names: Iterable[str]) -> str:
+        return first_names([self._services[name].name for name in names], _NAMED)

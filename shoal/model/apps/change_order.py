@@ -1,0 +1,62 @@
+"""The records by which a change of an app adds first, then switches, and removes last. Pure."""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from shoal.model.objects import KeyedObject
+from shoal.model.spec.service import ServiceSpec
+
+NamesByNetwork = Mapping[str, tuple[str, ...]]
+"""A service's DNS aliases, by the ID of each network."""
+
+
+class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """One service's place in the order of a rollout.
+
+    Attributes:
+        is_client: what the version drops is kept until this step has succeeded.
+        providers: the dependencies that must succeed first, because only their new version
+            has a name that this service needs.
+        awaits_removals: it is written after the dropped services that do not stay are gone.
+        stays: it is dropped, but removed only after the clients.
+        kept: the networks and aliases that its new spec drops, and that it keeps meanwhile.
+        keeps_earlier: the rollout leaves out possible clients of what an earlier one has kept.
+        cuts_off: the clients that lose a network to it, which it cannot keep.
+        old_spec: of a service that changes its mode; a failure restores it.
+    """
+
+    is_client: bool = False
+    providers: tuple[str, ...] = ()
+    awaits_removals: bool = False
+    stays: bool = False
+    kept: NamesByNetwork = {}
+    keeps_earlier: bool = False
+    cuts_off: tuple[str, ...] = ()
+    old_spec: ServiceSpec | None = None
+
+
+class RolloutOrder(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The order of a running rollout, keyed by the app. Its end deletes the record.
+
+    Attributes:
+        rollout: the `uid` of that rollout.
+        services: by their full names, unless they have the defaults.
+    """
+
+    table = "rollout-order"
+
+    rollout: str
+    services: Mapping[str, StepOrder] = {}
+
+
+class KeptNetworks(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The networks and aliases that a service has in addition to its spec, keyed by its ID.
+
+    A rollout writes the record with the spec that drops them, and deletes it once no old task
+    of the app needs them.
+    """
+
+    table = "kept-networks"
+
+    aliases: NamesByNetwork

@@ -1,0 +1,174 @@
+"""A plan announces the downtime that it cannot avoid, and no other."""
+
+import asyncio
+
+import pytest
+
+from manager.apps.commands.deployer import Deployer
+from manager.apps.plan.order.planning import update_downtime
+from manager.apps.services.service_specs import with_force_update
+from manager.store.tables import tables_of
+from shoal.model.api.apps.deploys import DeployRequest
+from tests.unit.manager.apps.app_cluster import APP, simulated
+from tests.unit.manager.apps.canary_cluster import with_canaries
+from tests.unit.manager.apps.rollout.visited_app import DOWNTIME, announced, app, volume
+
+
+def ports(*pairs, **more):
+    return [{"published": str(public), "target": own, **more} for public, own in pairs]
+
+
+def server(**more):
+    return {"image": "web:1", "ports": ports((8000, 80)), **more}
+
+
+def updates(replicas=1, **config):
+    return {"replicas": replicas, "update_config": config}
+
+
+NEW_IMAGE = {"image": "web:2"}
+STOP_FIRST = updates(order="stop-first")
+
+
+async def planned(shop, document):
+    deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
+    request = DeployRequest(document=document, remove_orphans=True)
+    plan = await deployer.dry_run(await deployer.project(APP, request))
+    return [line.removeprefix(DOWNTIME) for line in plan.notices if line.startswith(DOWNTIME)]
+
+
+@pytest.mark.parametrize(
+    ("before", "edit", "expected"),
+    [
+        (server(), NEW_IMAGE, ""),
+        (server(), {"ports": ports((8000, 8080))}, ""),
+        (server(), {"ports": ports((8000, 80), (9000, 80))}, ""),
+        (server(), {"ports": []}, ""),
+        (server(), {"ports": ports((9000, 80))}, "publish both for one deploy"),
+        (server(volumes=volume()), NEW_IMAGE, "set x-shoal-overlap: true"),
+        (server(volumes=volume()), {"deploy": {"labels": {"a": "b"}}}, ""),
+        (server(volumes=volume()), NEW_IMAGE | {"x-shoal-overlap": True}, ""),
+        (server(volumes=volume()), NEW_IMAGE | {"deploy": {"replicas": 0}}, ""),
+        ({"image": "worker", "volumes": volume()}, NEW_IMAGE, ""),
+        (server(deploy=STOP_FIRST), NEW_IMAGE, "set deploy.update_config.order: start-first"),
+        (server(deploy=updates(2, order="stop-first")), NEW_IMAGE, ""),
+        (server(deploy=updates(2, order="start-first", parallelism=0)), NEW_IMAGE, ""),
+        (
+            server(deploy=updates(2, order="stop-first", parallelism=2)),
+            NEW_IMAGE,
+            "all 2 replicas stop together",
+        ),
+        (
+            server(ports=ports((8000, 80), mode="host"), deploy={"mode": "global"}),
+            NEW_IMAGE,
+            "each node's task stops before the new one starts",
+        ),
+        (server(image="job", deploy={"mode": "replicated-job"}), {"image": "once"}, ""),
+    ],
+)
+def test_dry_run_and_deploy_announce_the_same_gap_of_an_update(before, edit, expected):
+    @simulated
+    async def run(shop):
+        assert (await shop.deploy(app(web=before))).succeeded
+        assert not announced(shop)
+        assert not await planned(shop, app(web=before))
+        gaps = await planned(shop, app(web=before | edit))
+        assert len(gaps) == bool(expected)
+        assert all(gap.startswith("web: ") and expected in gap for gap in gaps)
+        assert (await shop.deploy(app(web=before | edit))).succeeded
+        assert announced(shop) == gaps
+
+    run()
+
+
+@simulated
+async def test_backend_that_another_service_names_counts_as_a_server(shop):
+    def version(tag):
+        web = server(environment={"DATABASE_URL": "postgres://db/shop"})
+        return app(web=web, db={"image": f"db:{tag}", "volumes": volume()})
+
+    await shop.deploy(version(1))
+    await shop.deploy(version(2))
+    (gap,) = announced(shop)
+    assert gap.startswith("db: it is unavailable until its new task is ready")
+    await shop.rollback()
+    assert announced(shop) == [gap]
+
+
+@simulated
+async def test_port_that_moves_to_another_service_is_announced(shop):
+    await shop.deploy(app(web=server(), api="api"))
+    assert await planned(shop, app(web="web:1", api=server())) == [
+        (
+            "web: port 8000/tcp is unavailable until api is ready, because two services cannot"
+            " publish it at once"
+        )
+    ]
+
+
+@simulated
+async def test_sidecar_is_announced_with_an_owner_that_stops_first(shop):
+    def version(owner, sidecar="ui:1", **more):
+        ui = {"image": sidecar, "network_mode": "service:vpn", "x-shoal-domain": "a.test:80"}
+        return app(vpn={"image": owner, **more}, ui=ui)
+
+    await shop.deploy(version("vpn:1"))
+    assert not await planned(shop, version("vpn:2"))
+    assert not await planned(shop, version("vpn:2", "ui:2"))
+    (gap,) = await planned(shop, version("vpn:1", "ui:2"))
+    assert gap.endswith("because both would use the ports of vpn")
+    gaps = await planned(shop, version("vpn:2", deploy=STOP_FIRST))
+    assert gaps[-1].startswith("ui: ")
+    assert gaps[-1].endswith("it shares a namespace with vpn, which stops first")
+
+
+def filling_a_node(shop, **more):
+    """Return a server that is bound to one node, and reserves most of its memory."""
+    node = shop.memory.nodes()[0]
+    memory = node.description.resources.memory_bytes * 2 // 3
+    deploy = {
+        "placement": {"constraints": [f"node.id=={node.id}"]},
+        "resources": {"reservations": {"memory": str(memory)}},
+    }
+    return {"image": "web:1", "x-shoal-domain": "shop.test:80", "deploy": deploy, **more}
+
+
+@with_canaries
+async def test_update_without_room_for_two_tasks_is_announced(cluster):
+    shop = cluster.shop
+    await shop.deploy(app(web=filling_a_node(shop)))
+    (gap,) = await planned(shop, app(web=filling_a_node(shop, **NEW_IMAGE)))
+    assert "no node has room for both" in gap
+
+
+@simulated
+async def test_renamed_service_without_room_beside_the_old_one_replaces_it(shop):
+    await shop.deploy(app(web=filling_a_node(shop)))
+    async with asyncio.timeout(15):
+        verdict = await shop.deploy(app(site=filling_a_node(shop)), remove_orphans=True)
+    assert verdict.succeeded
+    assert announced(shop) == [
+        "web: it is removed before the new version runs, because site needs its room"
+    ]
+
+
+@simulated
+async def test_client_that_a_deploy_of_its_backend_leaves_out_is_announced(shop):
+    def version(network):
+        web = server(environment={"API": "http://api/"}, networks=[network])
+        return app(web=web, api={"image": "api", "networks": [network]})
+
+    await shop.deploy(version("one"))
+    await shop.deploy(version("two"), services=("api",))
+    (gap,) = announced(shop)
+    assert gap.startswith("api: web may not reach it any more")
+
+
+@simulated
+async def test_review_of_one_service_announces_its_gap(shop):
+    await shop.deploy(app(web=server(volumes=volume())))
+    before, operations = shop.service("web"), shop.manager.operations
+    today, now = tables_of(shop.memory.objects()), shop.manager.clock.now()
+    restarted = with_force_update(before.spec, 1)
+    (gap,) = await update_downtime(today, before, restarted, shop.answer, now, operations.ids)
+    assert gap.startswith("downtime: service web: it is unavailable until")
