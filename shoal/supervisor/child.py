@@ -40,7 +40,8 @@ class Child:
     """A supervised program with at most one process, controlled by `start` and `stop`.
 
     `spawn` creates the process and returns its pid, or raises OSError. A process with a
-    `pulse` is killed and restarted if it hangs.
+    `pulse` is killed and restarted if it hangs. With `may_exit`, the exit status 0 is no crash,
+    although the program is restarted.
 
     Attributes:
         is_ready: the process has reported that it serves.
@@ -54,6 +55,8 @@ class Child:
         crashes: CrashRecord,
         last_error: LastError,
         pulse: Pulse | None = None,
+        *,
+        may_exit: bool = False,
     ) -> None:
         self.name = name
         self.crashes = crashes
@@ -65,6 +68,7 @@ class Child:
         self._watch: HangWatch | None = None
         self._hang = ""
         self._spawn = spawn
+        self._may_exit = may_exit
         self._wanted = False
         self._is_held = False
         self._stopping = False
@@ -203,16 +207,20 @@ class Child:
             return
         was_killed = result.si_code == os.CLD_KILLED and result.si_status == signal.SIGKILL
         self.fails_to_serve = not (was_ready and was_killed)
+        is_crash = not self._may_exit or result.si_status != 0
         if hang:
             self.crashes.add("killed because it hung", hang, lifetime)
-        else:
+        elif is_crash:
             cause = _OUT_OF_MEMORY if was_killed else error
             self.crashes.add(_describe_exit(result), cause, lifetime)
         keeps_hanging = hang and self.crashes.problem is not None
         was_healthy = lifetime >= _HEALTHY_SECONDS and not keeps_hanging
         self._failures = 1 if was_healthy else self._failures + 1
         delay = restart_delay(self._failures)
-        log.error("child exited unexpectedly", restart_in=delay)
+        if is_crash:
+            log.error("child exited unexpectedly", restart_in=delay)
+        else:
+            log.info("child exited", restart_in=delay)
         self._next_tick = monotonic() + delay
         self.tick()
 

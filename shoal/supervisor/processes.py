@@ -87,7 +87,9 @@ class Processes:
         crashes = CrashRecord(name, HostProblems(self._config.run))
         is_etcd = name == "etcd"
         pulse = None if is_etcd else Pulse()
-        return Child(name, spawn, crashes, LastError(is_log=is_etcd), pulse)
+        # etcd exits once its member is removed, as in a demotion; the manager exits to rejoin.
+        may_exit = name != "agent"
+        return Child(name, spawn, crashes, LastError(is_log=is_etcd), pulse, may_exit=may_exit)
 
     @property
     def children(self) -> tuple[Child, ...]:

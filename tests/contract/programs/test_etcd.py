@@ -17,6 +17,7 @@ from manager.nodes.membership.etcd_membership import EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import OutcomeUnknown, Put
 from shoal.common.host.config import HostConfig
+from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.programs.etcd_known_bugs import find_version
 from shoal.common.host.programs.raft_log_file import read_commit
@@ -189,6 +190,24 @@ async def test_members_join_concurrently_survive_a_kill_and_rejoin(
 
 
 @pytest.mark.release
+async def test_removed_member_exits_without_counting_as_a_crash(
+    tmp_path: Path, hosts: ExitStack
+) -> None:
+    async with lab(tmp_path, hosts) as made, asyncio.timeout(60):
+        one, two = [await made.node(number) for number in (1, 2)]
+        await one.member.create()
+        await two.join(one)
+        await remove(one, (await two.kv.status()).member, {"node1", "node2"})
+
+        async def starts() -> int:
+            return sum(e["child"] == "etcd" for e in two.running.events("child started"))
+
+        await until(starts, lambda count: count > 3, seconds=None, pause=0.05)
+        assert not two.running.events("child exited unexpectedly")
+        assert not crashing_daemons(two.running.config.run)
+
+
+@pytest.mark.release
 async def test_lost_quorum_is_recovered_and_other_member_rejoins(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -223,6 +242,7 @@ async def test_members_agree_after_a_recovery_that_follows_a_power_cut(
         entries = await one.member.snapshot_entries()
         await one.member.recover()
         await one.member.ensure_snapshot()
+        assert [m.name for m in await one.kv.member_list()] == ["node1"]
         await two.join(one)
         assert await two.kv.range(b"k") == await one.kv.range(b"k")
         assert await one.member.snapshot_entries() == entries

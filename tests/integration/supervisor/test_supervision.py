@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from shoal.common.cluster.advertise import Advertised, save_choice
+from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.mesh_file import mesh_device
 from shoal.common.host.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_FILE
 from tests.integration.supervisor.running import (
@@ -68,6 +69,16 @@ def test_exited_child_is_restarted_and_the_cause_is_logged(tmp_path: Path) -> No
         second = running.wait_pid("agent", first)
         assert children_of(running.process.pid) == [second]
         assert running.events("child exited unexpectedly")[0]["cause"] == "exit status 3"
+
+
+def test_manager_that_ends_on_purpose_is_restarted_without_a_crash(tmp_path: Path) -> None:
+    with host(tmp_path) as running:
+        _, manager, _ = running.ask("agent", {"start_manager": True})["pids"]
+        for _ in range(3):
+            running.ask("manager", {"exit": 0})
+            manager = running.wait_pid("manager", manager)
+        assert not crashing_daemons(running.config.run)
+        assert not running.events("child exited unexpectedly")
 
 
 def test_only_the_agent_starts_and_stops_the_manager(tmp_path: Path) -> None:
