@@ -210,6 +210,12 @@ class Maintenance:
         return False
 
     async def _defragment(self, usage: StoreUsage) -> None:
+        """Defragment this member, once it has caught up with the Raft leader.
+
+        A member that is behind may get the leader's snapshot meanwhile, which can corrupt its
+        file before etcd 3.5.23. A linearizable read returns only when it has caught up.
+        """
+        await self._store.range(DEFRAGMENTING_KEY, count_only=True)
         begun = monotonic()
         await self._store.defragment()
         self._idle_checks = 0

@@ -23,7 +23,7 @@ from manager.nodes.membership.etcd_flags import (
     snapshot_entries_of,
 )
 from manager.nodes.membership.etcd_membership import RETRY_SECONDS, AddedLearner, MemberAPI
-from manager.store.kv import KV, Status
+from manager.store.kv import KV, Member, Status
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.programs.etcd_known_bugs import Version
@@ -178,14 +178,25 @@ class EtcdMember:
             )
         await self._run(await self._initial(), once=(_FORCE_NEW_CLUSTER,))
         status = await self._wait_for_status(lambda status: status.leader == status.member)
-        members = await self._kv.member_list()
-        for learner in (member for member in members if member.is_learner):
-            # Before 3.5.25, etcd keeps a learner that is in its snapshot.
-            with suppress(NotFound):
-                await self._kv.member_remove(learner.id)
-        if any(m.id == status.member and m.peer_urls != (self._url,) for m in members):
+        await self._remove_other_members(status.member)
+        if any(member.peer_urls != (self._url,) for member in await self._kv.member_list()):
             await self._kv.member_update(status.member, (self._url,))
         return status
+
+    async def _remove_other_members(self, own: int) -> None:
+        """Finish `--force-new-cluster`, which can leave members behind before etcd 3.5.25."""
+
+        async def others() -> list[Member]:
+            return [member for member in await self._kv.member_list() if member.id != own]
+
+        for member in await others():
+            with suppress(NotFound):
+                await self._kv.member_remove(member.id)
+        if left := [member.name or f"{member.id:x}" for member in await others()]:
+            raise Unavailable(
+                f"etcd still lists the members {', '.join(left)} after --force-new-cluster: if"
+                " this error repeats, restore a backup with `shoal restore --force`"
+            )
 
     async def ensure_snapshot(self) -> None:
         """Make later members copy this one's data, instead of replaying its Raft log.

@@ -135,9 +135,13 @@ def judge_runtimes(
 def judge_etcd(number: Version) -> Iterable[Finding]:
     """Yield a finding for each known bug of an etcd version."""
     for bug in known_bugs_of(number):
+        says = f"etcd {version_text(number)} {bug.what}"
+        if not bug.is_avoidable:
+            yield ok(says)
+            continue
         make = problem if bug.is_severe else warning
         yield make(
-            f"etcd {version_text(number)} {bug.what}",
+            says,
             f"use etcd {version_text(bug.fixed_in)} or newer: set `etcd` in host.toml to its"
             " path",
         )

@@ -1,6 +1,6 @@
 """Known bugs of etcd versions that matter to Shoal. Pure.
 
-`shoal doctor` reports them, and the manager logs them once when a cluster is created.
+`shoal doctor` lists them, and the manager logs the avoidable ones when a cluster is created.
 """
 
 import re
@@ -9,6 +9,9 @@ from typing import NamedTuple
 
 Version = tuple[int, ...]
 
+_PACKAGED: Version = (3, 5, 16)
+"""The etcd of Debian 13, which Shoal's package contains."""
+
 
 class KnownBug(NamedTuple):
     """A bug of etcd versions from `since` up to, not including, `fixed_in`."""
@@ -16,32 +19,74 @@ class KnownBug(NamedTuple):
     since: Version
     fixed_in: Version
     what: str
-    is_severe: bool
+    is_severe: bool = False
+
+    @property
+    def is_avoidable(self) -> bool:
+        """Whether the package's etcd has the fix. Only then are users warned of the bug."""
+        return self.fixed_in <= _PACKAGED
 
 
-# From the change logs of etcd 3.5. Bugs of features that Shoal does not use, such as etcd's
-# own authentication, are left out.
+# From the change log of etcd 3.5, up to 3.5.33. Bugs of features that Shoal does not use, such
+# as etcd's own authentication or an update of a learner's address, are left out.
 KNOWN_BUGS = (
-    KnownBug((3, 5, 0), (3, 5, 3), "may corrupt its data when it is killed under load", True),
+    KnownBug(
+        (3, 5, 0),
+        (3, 5, 3),
+        "may corrupt its data when it is killed under load",
+        is_severe=True,
+    ),
+    KnownBug(
+        (3, 5, 0),
+        (3, 5, 6),
+        "may lose a single member's last write in a crash, and get a wrong revision if it"
+        " crashes during a defragmentation",
+    ),
     KnownBug(
         (3, 4, 0),
         (3, 5, 8),
         "may send a watcher old events after a restore from the leader's snapshot, and its"
         " progress notifications overtake events (Shoal periodically resyncs its state)",
-        False,
     ),
     KnownBug(
         (3, 4, 0),
         (3, 5, 13),
         "may wrongly revoke leases on a former leader, and lose events of a watch that"
         " falls behind a compaction (Shoal then restarts its sessions and watches)",
-        False,
+    ),
+    KnownBug(
+        (3, 4, 0),
+        (3, 5, 17),
+        "may crash if a defragmentation fails (Shoal restarts it)",
+    ),
+    KnownBug(
+        (3, 4, 0),
+        (3, 5, 22),
+        "may omit a deletion from a watch, or repeat old events (Shoal periodically resyncs its"
+        " state)",
+    ),
+    KnownBug(
+        (3, 4, 0),
+        (3, 5, 23),
+        "may corrupt a member that gets a snapshot during a defragmentation (Shoal defragments"
+        " only a member that has caught up)",
+    ),
+    KnownBug(
+        (3, 4, 0),
+        (3, 5, 25),
+        "may keep other members after --force-new-cluster (Shoal removes them)",
+    ),
+    KnownBug(
+        (3, 4, 0),
+        (3, 5, 28),
+        "may renew a revoked lease, or answer a read with old data after a pause or an election"
+        " (Shoal's writes check the leader's epoch and the objects' revisions)",
     ),
 )
 
 
 def known_bugs_of(number: Version) -> Iterable[KnownBug]:
-    return (hole for hole in KNOWN_BUGS if hole.since <= number < hole.fixed_in)
+    return (bug for bug in KNOWN_BUGS if bug.since <= number < bug.fixed_in)
 
 
 def find_version(output: str) -> Version:

@@ -14,6 +14,7 @@ from manager.store.maintenance import CHECK_SECONDS, MEASURE_SECONDS, Maintenanc
 from manager.store.raft_log import KEPT_ENTRIES, MIN_HEAP_BYTES, SNAPSHOT_ENTRIES, RaftLog
 from manager.store.usage_readings import IDLE_SECONDS
 from shoal.common.aio.concurrent import alongside
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.problems.store_usage import MIB, StoreUsage
 from tests.controllers import run_controller
@@ -102,6 +103,32 @@ async def test_no_defragmentation_under_heavy_writes() -> None:
             assert diary == []
             await asyncio.sleep(4 * CHECK_SECONDS)
             assert diary != []
+
+
+class CutOff(Slow):
+    """A former Raft leader that still takes itself for the leader, and may be far behind."""
+
+    @override
+    async def range(self, select: kv.Selector, **options) -> kv.RangeResult:
+        if not options.get("serializable"):
+            raise Unavailable("request timed out")
+        return await super().range(select, **options)
+
+
+async def test_member_that_cannot_catch_up_is_not_defragmented() -> None:
+    """It may get the leader's snapshot meanwhile, which corrupts etcd before 3.5.23."""
+    async with simulated_store() as made:
+        made.etcd.files.quota = QUOTA
+        with pytest.raises(kv.NoSpace):
+            await fill(made, 40 * MIB)
+        await clear(made)
+        await asyncio.sleep(1)
+        diary: list[tuple[str, int]] = []
+        store = CutOff(made.etcd, 1, diary)
+        work = Maintenance(store, made.memory, NodeID("m1"), lambda: None, lambda: 1 << 40)
+        with pytest.raises(Unavailable):
+            await work.check()
+        assert diary == []
 
 
 async def test_full_store_accepts_writes_again_after_maintenance() -> None:
