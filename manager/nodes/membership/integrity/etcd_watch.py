@@ -101,7 +101,7 @@ class EtcdWatch:
             return
         if damage is not None:
             raise damage
-        _log.warning("etcd keeps exiting, but no damage was found in its files")
+        _log.info("no damage found in etcd's files")  # the supervisor reports any crash
 
     async def _symptom(self) -> str:
         """Return what is wrong with a running etcd; "" if nothing, or if the quorum is lost."""
