@@ -16,6 +16,9 @@ from shoal.model.formats.addresses import AnyNetwork, network_of
 T = TypeVar("T")
 N = TypeVar("N", IPv4Network, IPv6Network)
 
+APP_POOLS = ("10.24.0.0/14", "10.248.0.0/14")
+"""The rarely used ranges that `shoal cluster create` takes for overlay networks (ADR 14)."""
+APP_SUBNET_SIZE = 24
 MAX_ROUTES = 128
 """A host reports at most this many subnets per IP version, merging them if it has more."""
 _STEP = 4

@@ -16,6 +16,7 @@ from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
+from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.common.backup import s3
 from shoal.common.error_text import printable
@@ -59,6 +60,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="USER@HOST",
         help="on a mesh, a node that still runs; it gets this host's key over ssh (repeatable)",
     )
+    add_key_argument(parser)
     parser.add_argument(
         "--mesh-port",
         type=int,
@@ -138,7 +140,7 @@ async def _restore_on_new_host(
         )
     )
     async with (
-        open_nodes(arguments.nodes) as nodes,
+        open_nodes(arguments.nodes, arguments.identity_file) as nodes,
         inside_mesh(client, mesh, nodes, options, force=arguments.force) as address,
     ):
         return await _send(client, arguments, snapshot, address)

@@ -46,9 +46,11 @@ class _Node(NamedTuple):
 
 
 @asynccontextmanager
-async def open_nodes(destinations: Sequence[str]) -> AsyncIterator[list[Client]]:
+async def open_nodes(
+    destinations: Sequence[str], identity_file: str | None
+) -> AsyncIterator[list[Client]]:
     """Yield a client for each ssh destination."""
-    async with open_hosts(destinations) as hosts, AsyncExitStack() as stack:
+    async with open_hosts(destinations, identity_file) as hosts, AsyncExitStack() as stack:
         yield [await stack.enter_async_context(host.api()) for host in hosts]
 
 

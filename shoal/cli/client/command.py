@@ -154,7 +154,9 @@ async def connect_as_asked(
     async def connect_to(endpoint: Endpoint) -> AsyncIterator[Client]:
         if isinstance(endpoint, SshEndpoint):
             endpoint = replace(
-                endpoint, spare_channels=vars(arguments).get("spare_channels", 0)
+                endpoint,
+                identity_file=vars(arguments).get("identity_file"),
+                spare_channels=vars(arguments).get("spare_channels", 0),
             )
         async with connect(endpoint) as client:
             if first_reads:

@@ -7,6 +7,7 @@ from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.docker_config import DockerConfig
@@ -36,6 +37,8 @@ class SshEndpoint(Struct, frozen=True, kw_only=True):
     path: str
     is_docker: bool = False
     """Connect to the host's Docker Engine instead of Shoal."""
+    identity_file: str | None = None
+    """The key to try first, before the one that is saved for the host."""
     connect_seconds: int = 30
     spare_channels: int = 0
     """How many more connections to open in the background after the first."""
@@ -108,7 +111,7 @@ def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> Hos
     return _parse(url.strip(), certificates, skip_verify=False)
 
 
-def ssh_endpoint(destination: str) -> SshEndpoint:
+def ssh_endpoint(destination: str, identity_file: str | None = None) -> SshEndpoint:
     """Parse `[USER@]HOST[:PORT]` or an `ssh://` URL. A bare IPv6 address needs no brackets.
 
     >>> ssh_endpoint(" pi@2001:db8::1").url
@@ -123,7 +126,7 @@ def ssh_endpoint(destination: str) -> SshEndpoint:
     if url.lower().startswith("ssh://"):
         with suppress(InvalidArgument):
             if isinstance(endpoint := _parse(url, Path(), skip_verify=False), SshEndpoint):
-                return endpoint
+                return replace(endpoint, identity_file=identity_file)
     shown = re.sub(r":[^/].*@", ":***@", destination)
     raise InvalidArgument(
         f"{shown!r} is not an SSH destination: write [USER@]HOST[:PORT], without a password"

@@ -298,12 +298,14 @@ class RemoteHost:
 
 
 @asynccontextmanager
-async def open_hosts(destinations: Sequence[str]) -> AsyncIterator[list[RemoteHost]]:
+async def open_hosts(
+    destinations: Sequence[str], identity_file: str | None = None
+) -> AsyncIterator[list[RemoteHost]]:
     """Log in to the hosts one at a time, since each may prompt. Report all that fail.
 
     Call it before a progress display is opened, or while that is paused.
     """
-    endpoints = [ssh_endpoint(destination) for destination in destinations]
+    endpoints = [ssh_endpoint(destination, identity_file) for destination in destinations]
     hosts, errors = [], []
     passwords: list[str] = []
     async with AsyncExitStack() as stack:

@@ -69,10 +69,16 @@ class SavedCluster(Struct, kw_only=True):
 
 
 class SavedClusters(Struct, kw_only=True):
-    """The content of the file. `default` is a cluster's name, or empty."""
+    """The content of the file.
+
+    Attributes:
+        default: a cluster's name, or empty.
+        identity_files: the path of each host's SSH key (`shoal.cli.client.ssh_keys`).
+    """
 
     default: str = ""
     clusters: list[SavedCluster] = []
+    identity_files: dict[str, str] = {}
 
     @classmethod
     def load(cls, environment: Mapping[str, str]) -> Self:

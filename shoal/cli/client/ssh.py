@@ -19,6 +19,7 @@ from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
 from shoal.cli.client.endpoint import SshEndpoint
+from shoal.cli.client.ssh_keys import key_options, save_key, saved_key
 from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
 
@@ -41,6 +42,12 @@ _NO_ERROR = re.compile(
     r"^(Authenticated |Transferred: |Bytes per second: ).*\n?"
     r"|^\*\* WARNING: .* post-quantum .*\n(\*\* .*\n?)*",  # since OpenSSH 10.1
     re.MULTILINE,
+)
+_REFUSED = re.compile(r": Permission denied \(|: Too many authentication failures")
+_KEY_ADVICE = (
+    "Load your key with `ssh-add KEY`, or give its file with `-i KEY` to `shoal cluster"
+    " create`, `cluster connect` or `node add`. Without a terminal, a key with a passphrase"
+    " needs `ssh-add`."
 )
 _SPECIAL = re.compile(rb"[^A-Za-z0-9 _./=:,@+-]")
 OUTPUT_MARK = b"-- output of shoal --\n"
@@ -67,16 +74,46 @@ class SshLogin:
         if which("ssh") is None:
             raise FailedPrecondition(f"{endpoint.url} needs the program ssh: install OpenSSH")
         self.address = ""
+        self._endpoint = endpoint
         self._host = endpoint.host
+        self._is_logged_in = False
         self._ssh = ["ssh", "-S", str(directory / "ssh"), *(f"-o{name}" for name in _OPTIONS)]
         self._ssh += [f"-oConnectTimeout={endpoint.connect_seconds}"]
         self._ssh += ["-l", endpoint.user] if endpoint.user else []
         self._ssh += ["-p", str(endpoint.port)] if endpoint.port else []
 
     async def log_in(self, command: str = "") -> Finished:
-        """Log in from the terminal's session, so that ssh can prompt, and run any command."""
+        """Log in from the terminal's session, so that ssh can prompt, and run any command.
+
+        It tries the given key, the saved one, and then the user's own configuration and agent.
+        """
+        if self._is_logged_in:
+            return await self._run(command)
+        keys = [*filter(None, (self._endpoint.identity_file, saved_key(self._endpoint)))]
+        refusals = []
+        for key in dict.fromkeys([*keys, ""]):
+            if key and not await asyncio.to_thread(os.path.exists, key):
+                refusals.append(f"The saved key {key} no longer exists.")
+                continue
+            # A password prompt must wait until all keys have been tried.
+            options = [*key_options(key), "-oPasswordAuthentication=no"] if key else []
+            finished = await self._run(command, options)
+            if finished.status != SSH_FAILED:
+                self._is_logged_in = True
+                self._ssh += options
+                if keys:
+                    save_key(self._endpoint, key)
+                return finished
+            if not _REFUSED.search(finished.errors):
+                return finished
+            refusals.append(
+                f"With the key {key}: {finished.errors}" if key else finished.errors
+            )
+        return finished._replace(errors="\n".join([*refusals, _KEY_ADVICE]))
+
+    async def _run(self, command: str, options: Sequence[str] = ()) -> Finished:
         rest = ("--", self._host, command) if command else ("-fN", "--", self._host)
-        words = *self._ssh, "-oLogLevel=VERBOSE", *rest
+        words = *self._ssh, *options, "-oLogLevel=VERBOSE", *rest
         with TemporaryFile() as errors:  # no pipe: a jump host's process would keep it open
             process = await asyncio.create_subprocess_exec(
                 *words, stdin=DEVNULL, stdout=PIPE if command else DEVNULL, stderr=errors

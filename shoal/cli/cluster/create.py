@@ -17,11 +17,12 @@ from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
 from shoal.cli.cluster import forming, from_backup, layout
+from shoal.cli.cluster.address_pools import add_pool_argument, given_pools, require_pools
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
 from shoal.cli.cluster.installation.architectures import architecture_warnings
-from shoal.cli.cluster.installation.checks import check_hosts, same_machines
+from shoal.cli.cluster.installation.checks import check_hosts, memory_warnings, same_machines
 from shoal.cli.cluster.installation.udp_probe import Probed, probe_udp
 from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import store_name
@@ -31,6 +32,7 @@ from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import counted
+from shoal.model.subnet_conflicts import APP_POOLS
 from shoal.model.validate.mesh import usable_addresses
 
 _LEADER_SECONDS = 120
@@ -54,6 +56,7 @@ def add_commands(commands: Subcommands) -> None:
         parser.add_argument(
             flag, dest=dest, action="append", default=[], metavar="HOST", help=text
         )
+    add_pool_argument(parser)
     add_host_arguments(parser)
     from_backup.add_arguments(parser)
     parser.set_defaults(action=_run, takes_connection=False)
@@ -66,6 +69,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 async def _create(arguments: argparse.Namespace) -> int:
     options = options_of_hosts(arguments, arguments.no_relay)
+    pools = given_pools(arguments)
     named = {find_host("--manager", name, arguments.hosts) for name in arguments.named_managers}
     count = layout.manager_count(len(options), arguments.managers, len(named))
     with edit_clusters():  # fail now if the cluster could not be saved
@@ -76,7 +80,7 @@ async def _create(arguments: argparse.Namespace) -> int:
         senders = await creation.check()
         if warning := layout.even_managers_warning(count):
             enrollment.progress.display.note(warning)
-        cluster, manager = await creation.form(senders, count, sorted(named))
+        cluster, manager = await creation.form(senders, count, sorted(named), pools)
         if backup is not None:
             recovery = RecreatedApps(manager, enrollment.progress.display)
             status = await recovery.run(backup.origin)
@@ -149,7 +153,7 @@ class _Creation:
         return senders or layout.estimate_senders(exposures)
 
     async def form(
-        self, senders: layout.Senders, count: int, named: list[str]
+        self, senders: layout.Senders, count: int, named: list[str], pools: Sequence[str] = ()
     ) -> tuple[SavedCluster, Client]:
         """Install, create and join what is missing, and make the cluster the default.
 
@@ -161,6 +165,8 @@ class _Creation:
                 f"{self._nodes[0].name} is a node of {self._name}, but none of these hosts is"
                 " a running manager: name that one too"
             )
+        if leading and pools:
+            await require_pools(self._recruits[leading[0]].client, pools)
         if self._nodes:
             names = ", ".join(node.name for node in self._nodes)
             self._progress.display.note(
@@ -170,12 +176,13 @@ class _Creation:
         eligible = {name: heard for name, heard in senders.items() if name not in workers}
         managers = layout.choose_managers(eligible, count, [*leading, *named])
         first = self._recruits[(leading or managers)[0]]
+        self._warn_of_small_hosts(managers)
         await self._check_for_backup(managers, first)
         order = sorted(self._new, key=lambda recruit: recruit is not first)
         await self._enrollment.install(order, first.client if leading else None)
         with self._progress.about(first.name):
             if not leading:
-                await self._found(first)
+                await self._found(first, pools or APP_POOLS)
             cluster_id = await self._save_as_default(first)
             await store_name(first.client, self._name, replaces=not leading)
 
@@ -201,6 +208,11 @@ class _Creation:
             saved.named(self._name).first_key = ""
             return saved.named(self._name), first.client
 
+    def _warn_of_small_hosts(self, managers: Sequence[str]) -> None:
+        for new in self._new:
+            warnings = memory_warnings(new.name, new.facts, is_manager=new.name in managers)
+            self._enrollment.enforce(warnings)
+
     async def _check_for_backup(self, managers: Sequence[str], first: Recruit) -> None:
         if (backup := self._backup) is None:
             return
@@ -212,7 +224,7 @@ class _Creation:
         found += await self._progress.on_each(self._new, backup.objections_to_node)
         self._enrollment.enforce(chain.from_iterable(found))
 
-    async def _found(self, first: Recruit) -> None:
+    async def _found(self, first: Recruit, pools: Sequence[str]) -> None:
         self._progress.step(first.name, "Creating", "the cluster")
         candidates = await self._progress.on_each(self._new, self._enrollment.prepare)
         candidate = candidates[self._new.index(first)]
@@ -223,7 +235,7 @@ class _Creation:
         routes += self._backup.facts.subnets if self._backup else ()
         restore = self._backup.found if self._backup else None
         await forming.create_cluster(
-            first.client, candidate, other_routes=routes, restore=restore
+            first.client, candidate, other_routes=routes, pools=pools, restore=restore
         )
 
     async def _save_as_default(self, first: Recruit) -> str:

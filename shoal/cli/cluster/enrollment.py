@@ -268,11 +268,18 @@ async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
 
 @asynccontextmanager
 async def enroll(
-    title: str, arguments: argparse.Namespace, options: Mapping[str, MeshHostOptions]
+    title: str,
+    arguments: argparse.Namespace,
+    options: Mapping[str, MeshHostOptions],
+    usual_key: str = "",
 ) -> AsyncIterator[tuple[Enrollment, list[Recruit]]]:
-    """Log in to the hosts and survey them. Nothing is changed."""
+    """Log in to the hosts and survey them. Nothing is changed.
+
+    `usual_key` is the SSH key to try without `-i`.
+    """
+    key = arguments.identity_file or usual_key
     async with AsyncExitStack() as stack:
-        hosts = await stack.enter_async_context(open_hosts(list(options)))
+        hosts = await stack.enter_async_context(open_hosts(list(options), key))
         clients = {host: await stack.enter_async_context(host.api()) for host in hosts}
         with on_interrupt(RUN_AGAIN), ExitStack() as shown:
             progress = shown.enter_context(open_progress(title, arguments.progress))

@@ -5,7 +5,7 @@ undoes its changes. Used by `shoal cluster create`, `shoal node add` and `shoal 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -21,6 +21,7 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology
 from shoal.model.mesh_addresses import choose_subnet, first_address
 from shoal.model.spec.cluster import InitRequest
+from shoal.model.subnet_conflicts import APP_POOLS
 
 HANDSHAKE_SECONDS = 10
 """How long a new host waits for a manager to respond inside the mesh."""
@@ -55,19 +56,21 @@ async def create_cluster(
     candidate: MeshCandidate,
     *,
     other_routes: Iterable[str],
+    pools: Sequence[str] = APP_POOLS,
     restore: Found | None = None,
 ) -> SwarmState:
     """Create a mesh and a cluster with this host as its only manager.
 
     `other_routes` are the subnets of the hosts that will join; the mesh must not overlap them.
-    With `restore`, the cluster does not begin empty.
+    Overlay networks get their subnets from `pools`. With `restore`, the cluster does not begin
+    empty, and keeps the pools of its backup.
     """
     async with _time_limit(f"{candidate.name} did not respond", _STEP_SECONDS):
         node = await swarm_state(client)
         if node.node_id:
             await _require_own_key(client, candidate)
             return node
-    subnet = choose_subnet([*candidate.routes, *other_routes])
+    subnet = choose_subnet([*candidate.routes, *other_routes, *pools])
     address = first_address(subnet)
     topology = MeshTopology(
         subnet=subnet,
@@ -80,12 +83,12 @@ async def create_cluster(
         _time_limit(f"{candidate.name} did not create the cluster", seconds),
     ):
         await _apply(client, MeshMembership(address=address, topology=topology), 0)
-        await (restore or _init)(client, address)
+        await (restore or partial(_init, pools))(client, address)
         return await swarm_state(client)
 
 
-async def _init(client: Client, address: str) -> None:
-    request = InitRequest(advertise_addr=address)
+async def _init(pools: Sequence[str], client: Client, address: str) -> None:
+    request = InitRequest(advertise_addr=address, default_addr_pool=tuple(pools))
     await client.send("POST", docker_routes.SWARM_INIT.path(), body=request)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from shoal.cli.client.endpoint import ssh_endpoint
+from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.cluster.installation.checks import CHECKS
 from shoal.cli.cluster.installation.installer import add_package_arguments
 from shoal.cli.cluster.progress import add_progress_argument
@@ -23,6 +24,7 @@ def add_destinations_argument(parser: argparse.ArgumentParser, nargs: str = "+")
         type=str.strip,
         help="[USER@]HOST[:PORT] or an alias of ~/.ssh/config; root, or a user with sudo",
     )
+    add_key_argument(parser)
 
 
 def add_endpoint_argument(parser: argparse.ArgumentParser, remark: str) -> None:

@@ -26,6 +26,7 @@ from shoal.cli.client.selection import (
     readable_clusters,
     select,
 )
+from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.cluster import survivors
 from shoal.cli.cluster.nodes import inspect_node, wait_for_role
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
@@ -91,6 +92,7 @@ def add_commands(commands: Subcommands) -> None:
         help="continue from a manager that has a quorum, but has returned to a VM snapshot;"
         " the changes since then are lost",
     )
+    add_key_argument(parser)
     add_yes_argument(parser)
     add_connection_arguments(parser)
     parser.set_defaults(action=lambda arguments: run_command(partial(_recover, arguments)))
@@ -152,7 +154,8 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
             saved = target
         else:
             endpoints.insert(0, target)
-    hosts = await _reach(stack, endpoints)
+    key = arguments.identity_file
+    hosts = await _reach(stack, endpoints, key)
     for host in hosts:
         if not host.state.node_id:
             _warn(f"{host.client.url} is in no cluster")
@@ -161,7 +164,7 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
     clusters = readable_clusters().clusters
     saved = saved or next((c for c in clusters if ids & {n.node_id for n in c.nodes}), None)
     if saved is not None:
-        hosts += await _reach_saved(stack, saved, hosts, {each.url for each in endpoints})
+        hosts += await _reach_saved(stack, saved, hosts, {each.url for each in endpoints}, key)
     if (first := next((host for host in hosts if host.is_manager), None)) is None:
         for host in hosts:
             check_not_refused(host.state)
@@ -181,7 +184,11 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
 
 
 async def _reach_saved(
-    stack: AsyncExitStack, saved: SavedCluster, reached: Sequence[_Host], tried: set[str]
+    stack: AsyncExitStack,
+    saved: SavedCluster,
+    reached: Sequence[_Host],
+    tried: set[str],
+    key: str | None,
 ) -> list[_Host]:
     """Reach the saved managers; then the workers that may have been promoted since."""
     found, ids = list[_Host](), {node.node_id for node in saved.candidates}
@@ -197,7 +204,7 @@ async def _reach_saved(
             if is_manager or not named or node.node_id in named
             if all(host.state.node_id != node.node_id for host in hosts)
         ]
-        for host in await _reach(stack, endpoints):
+        for host in await _reach(stack, endpoints, key):
             if host.state.node_id in ids:
                 found.append(host)
             else:
@@ -205,7 +212,9 @@ async def _reach_saved(
     return found
 
 
-async def _reach(stack: AsyncExitStack, endpoints: Sequence[Endpoint]) -> list[_Host]:
+async def _reach(
+    stack: AsyncExitStack, endpoints: Sequence[Endpoint], key: str | None
+) -> list[_Host]:
     """Log in one at a time, since each host may prompt. Warn of those that do not respond."""
 
     async def identify(endpoint: Endpoint, client: Client) -> _Host | None:
@@ -219,8 +228,9 @@ async def _reach(stack: AsyncExitStack, endpoints: Sequence[Endpoint]) -> list[_
     tasks = []
     async with asyncio.TaskGroup() as group:
         for endpoint in endpoints:
-            is_ssh = isinstance(endpoint, SshEndpoint)
-            brief = replace(endpoint, connect_seconds=_CONNECT_SECONDS) if is_ssh else endpoint
+            brief = endpoint
+            if isinstance(endpoint, SshEndpoint):
+                brief = replace(endpoint, connect_seconds=_CONNECT_SECONDS, identity_file=key)
             try:
                 client = await stack.enter_async_context(connect(brief))
             except ClusterError as error:

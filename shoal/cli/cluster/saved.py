@@ -8,8 +8,9 @@ import sys
 from contextlib import AsyncExitStack
 from functools import partial
 
+from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.command import connect, run_command
-from shoal.cli.client.endpoint import ssh_endpoint
+from shoal.cli.client.endpoint import SshEndpoint, ssh_endpoint
 from shoal.cli.client.host_info import HostInfo, host_info
 from shoal.cli.client.learning import learn_nodes
 from shoal.cli.client.saved_clusters import (
@@ -19,14 +20,19 @@ from shoal.cli.client.saved_clusters import (
     edit_clusters,
 )
 from shoal.cli.client.selection import CLUSTER_VARIABLE
+from shoal.cli.client.ssh_keys import add_key_argument, saved_key
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
+from shoal.common.host.programs.etcd_known_bugs import find_version
+from shoal.common.linux.programs import run_program
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from shoal.model.spec.cluster import NAME_LABEL
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
+_DOCKER_WITH_SOCKET_PATHS = (24,)
+"""An older docker CLI refuses an `ssh://` URL that has a path."""
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -45,6 +51,7 @@ def add_commands(commands: Subcommands) -> None:
         metavar="MANAGER",
         help="[USER@]HOST[:PORT]; root, or a user in the group shoal",
     )
+    add_key_argument(parser)
     add_name_argument(parser, "its name on this machine (default: the cluster's own)")
     parser.set_defaults(action=lambda arguments: run_command(partial(_connect, arguments)))
     forget = add_command(
@@ -81,12 +88,28 @@ def announce_default(cluster: SavedCluster) -> None:
     """Say that the cluster is the default, what overrides that, and how to use `docker`."""
     print(f"`shoal` now uses {cluster.name} by default.", end="")
     if url := next((node.url for node in cluster.nodes if node.is_manager), ""):
-        host = printable(shlex.quote(f"host={url}"))
         print(" To use `docker` with it too:\n")
-        print(f"  docker context create shoal-{cluster.name} --docker {host}")
-        print(f"  docker --context shoal-{cluster.name} node ls")
+        _print_docker_commands(f"shoal-{cluster.name}", ssh_endpoint(url))
     print(flush=True)
     _warn_of_variables()
+
+
+def _print_docker_commands(context: str, manager: SshEndpoint) -> None:
+    """Name Shoal's socket: without it, `docker` reaches a Docker Engine if the host has one."""
+    version = find_version(run_program(("docker", "--version")).output)
+    is_too_old = (0,) < version < _DOCKER_WITH_SOCKET_PATHS
+    url = manager.url.rstrip("/")
+    if not manager.path and not is_too_old:
+        url += DEFAULT_SOCKET
+    if key := saved_key(manager):  # `docker` has no flag for it
+        print(printable(f"  ssh-add {shlex.quote(key)}"))
+    print(printable(f"  docker context create {context} --docker {shlex.quote(f'host={url}')}"))
+    print(f"  docker --context {context} node ls")
+    if is_too_old:
+        print(
+            "\nIf the host also has Docker Engine, this context reaches that instead. Then"
+            " upgrade your\ndocker CLI to version 24 or later, and repeat `shoal cluster use`."
+        )
 
 
 def _warn_of_variables() -> None:
@@ -156,7 +179,9 @@ async def _connect(arguments: argparse.Namespace) -> int:
     managers: dict[str, list[SavedNode]] = {}
     async with AsyncExitStack() as stack:
         logins = []
-        for endpoint in [ssh_endpoint(host) for host in arguments.hosts]:
+        for endpoint in [
+            ssh_endpoint(host, arguments.identity_file) for host in arguments.hosts
+        ]:
             client = await stack.enter_async_context(connect(endpoint))
             info = await host_info(client)
             logins.append((client, info))

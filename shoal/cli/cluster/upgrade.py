@@ -23,6 +23,7 @@ from shoal.cli.client.saved_clusters import (
     update_cluster,
 )
 from shoal.cli.client.selection import has_connection_flag, name_cluster
+from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.client.waiting import answer_within
 from shoal.cli.cluster.installation.checks import system_objections
@@ -75,6 +76,7 @@ def add_commands(commands: Subcommands) -> None:
         metavar="[USER@]HOST",
         help="the hosts to upgrade (default: all, at the SSH destinations saved for them)",
     )
+    add_key_argument(parser)
     add_package_arguments(parser)
     add_yes_argument(parser)
     add_progress_argument(parser)
@@ -92,7 +94,9 @@ async def _upgrade(arguments: argparse.Namespace) -> int:
         if manager and not destinations:
             destinations = await _saved_destinations(manager)
         try:
-            hosts = await stack.enter_async_context(open_hosts(destinations))
+            hosts = await stack.enter_async_context(
+                open_hosts(destinations, arguments.identity_file)
+            )
         except FailedPrecondition as error:
             raise FailedPrecondition(
                 f"{error}\nTo leave a host out, name the others: `shoal cluster upgrade"

@@ -41,6 +41,7 @@ CHECKS = (
     Check("kernel", kernel.version),
     Check("kernel", kernel.features),
     Check("limits", limits.limits),
+    Check("limits", limits.memory),
     Check("control groups", cgroups.control_groups),
     Check("programs", programs.programs),
     Check("programs", programs.credential_helpers),

@@ -24,6 +24,7 @@ from shoal.model.compose.compose_text import compose_document, document_text, gi
 from shoal.model.container import Mount
 from shoal.model.defaults import is_job
 from shoal.model.errors import NotFound
+from shoal.model.formats.addresses import network_of
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.services import constraints
@@ -31,6 +32,7 @@ from shoal.model.services.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.secrets_and_configs import templating_of
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.subnet_conflicts import APP_POOLS, APP_SUBNET_SIZE, contains_subnet
 from shoal.model.volumes.local_volumes import local_volumes
 
 _UNKNOWN_KEYS = (
@@ -201,14 +203,16 @@ class _Writer:
             return {"external": True}
         if network.enable_ipv6:
             self.result.notes.append(f"network {name}: IPv6 is left out")
-        subnets = [pool.subnet for pool in network.ipam.config if _looks_chosen(pool.subnet)]
+        subnets = [pool.subnet for pool in network.ipam.config if pool.subnet]
         return given(
             {
                 "driver": network.driver,
                 "driver_opts": network.options,
                 "attachable": network.attachable,
                 "internal": network.internal,
-                "ipam": {"config": [{"subnet": subnet} for subnet in subnets]},
+                "ipam": {
+                    "config": [{"subnet": subnet} for subnet in filter(_looks_chosen, subnets)]
+                },
                 "labels": own_labels(network.labels),
             }
         )
@@ -229,9 +233,16 @@ def _without_seed(mount: Mount) -> Mount:
 def _looks_chosen(subnet: str) -> bool:
     """Guess whether the user chose a subnet.
 
-    Both clusters allocate 10.0.N.0/24 automatically, so those may be taken in the Swarm.
+    Both clusters allocate 10.0.N.0/24 automatically, so those may be taken in the Swarm. A
+    cluster of `shoal cluster create` allocates from `APP_POOLS` instead.
+
+    >>> [_looks_chosen(subnet) for subnet in ("10.0.1.0/24", "10.24.1.0/24", "10.5.0.0/24")]
+    [False, False, True]
     """
-    return ":" not in subnet and not (subnet.startswith("10.0.") and subnet.endswith("/24"))
+    network = network_of(subnet)
+    pools = map(network_of, ("10.0.0.0/16", *APP_POOLS))
+    is_in_pool = any(contains_subnet(pool, network) for pool in pools)
+    return network.version == 4 and not (is_in_pool and network.prefixlen == APP_SUBNET_SIZE)
 
 
 def _declare_implied_networks(

@@ -9,10 +9,11 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import host_info
+from shoal.cli.client.ssh_keys import key_of_connection
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.host_options import add_host_arguments, options_of_hosts
 from shoal.cli.cluster.installation.architectures import architecture_warnings
-from shoal.cli.cluster.installation.checks import check_hosts, same_machines
+from shoal.cli.cluster.installation.checks import check_hosts, memory_warnings, same_machines
 from shoal.cli.cluster.installation.host_facts import proven_difference
 from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers
@@ -90,7 +91,8 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
     info = await host_info(cluster)
     clock = proven_difference(info.system_time.timestamp(), before) if info.system_time else 0
     cluster_id, replacements = info.swarm.cluster.key, list[Replacement]()
-    async with enroll("Adding nodes", arguments, options) as (enrollment, recruits):
+    key = key_of_connection(cluster.url)
+    async with enroll("Adding nodes", arguments, options, key) as (enrollment, recruits):
         enrollment.enforce(same_machines({r.name: r.facts for r in recruits}))
         await enrollment.release_copies(cluster, recruits)
 
@@ -106,6 +108,12 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
         applicants = [recruit.applicant(has_mesh=has_mesh) for recruit in new]
         names, down = [n.name for n in kept], [n.name for n in kept if n.is_down]
         enrollment.enforce([*strangers, *check_hosts(applicants, names, clock, down)])
+        roles = {replacement.recruit.name: replacement.role for replacement in replacements}
+        for recruit in new:
+            is_manager = roles.get(recruit.name, arguments.role) == "manager"
+            enrollment.enforce(
+                memory_warnings(recruit.name, recruit.facts, is_manager=is_manager)
+            )
         losses = await lost_data(cluster, lost) if lost else []
         await _confirm(enrollment, losses, is_confirmed=arguments.yes)
         await enrollment.install(new, cluster)

@@ -80,7 +80,9 @@ async def _run(arguments: argparse.Namespace) -> int:
         except ClusterError as error:  # the saved managers may be at their old addresses
             if isinstance(error, InvalidArgument | NotFound) or names_host(arguments):
                 raise
-            hosts = await stack.enter_async_context(open_hosts(arguments.hosts))
+            hosts = await stack.enter_async_context(
+                open_hosts(arguments.hosts, arguments.identity_file)
+            )
             manager = await _manager_among(hosts, named_cluster(arguments), stack, error)
             return await _repair(manager, arguments, hosts)
         return await _repair(cluster, arguments)
@@ -129,7 +131,9 @@ async def _repair(
         )
     known = await _current_topology(cluster, has_quorum=state.has_quorum)
     async with AsyncExitStack() as stack:
-        hosts = hosts or await stack.enter_async_context(open_hosts(arguments.hosts))
+        hosts = hosts or await stack.enter_async_context(
+            open_hosts(arguments.hosts, arguments.identity_file)
+        )
         progress = stack.enter_context(open_progress("Repairing", arguments.progress))
 
         async def identify(host: RemoteHost) -> MeshPeer:

@@ -10,6 +10,7 @@ from shoal.cli.client.saved_clusters import (
     clusters_file,
     edit_clusters,
 )
+from tests.integration.client.ssh_server import write_program
 
 
 @pytest.fixture
@@ -44,6 +45,27 @@ def test_default_cluster_can_be_switched_unset_and_forgotten(environment, capsys
     assert main(["cluster", "forget", "prod"]) == 0
     assert main(["cluster", "use", "prod"]) == 1
     assert "no saved cluster is named 'prod'" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("version", "path"),
+    [
+        ("Docker version 24.0.0", "/run/shoal/docker.sock"),
+        ("Docker version 20.10.24+dfsg1", ""),
+    ],
+)
+def test_printed_context_names_shoals_socket_if_docker_accepts_it(
+    environment, tmp_path, monkeypatch, capsys, version, path
+):
+    write_program(tmp_path / "bin/docker", f"echo {version}")
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    with edit_clusters() as saved:
+        saved.identity_files["prod"] = "/my keys/prod.pem"
+    assert main(["cluster", "use", "prod"]) == 0
+    printed = capsys.readouterr().out
+    assert f"--docker host=ssh://root@prod{path}\n" in printed
+    assert "ssh-add '/my keys/prod.pem'" in printed
+    assert ("also has Docker Engine" in printed) == (not path)
 
 
 def test_edited_file_is_read_and_a_damaged_one_is_named(environment, capsys):

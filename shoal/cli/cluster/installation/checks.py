@@ -10,6 +10,7 @@ from shoal.cli.cluster.installation.firewall_check import firewall_findings
 from shoal.cli.cluster.installation.host_facts import HostFacts
 from shoal.cli.doctor.clock import TOLERATED_SKEW
 from shoal.cli.doctor.finding import Finding, Level
+from shoal.cli.doctor.limits import judge_memory
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS
 from shoal.common.host.swarm_ports import beside_swarm
@@ -72,6 +73,14 @@ def objections_of(host: str, check: str, findings: Iterable[Finding]) -> Iterato
         if finding.level is not Level.OK:
             text = f"{finding.says}.\n  To fix it: {finding.helps}."
             yield Objection(host, check, text, finding.level is Level.WARNING)
+
+
+def memory_warnings(name: str, facts: HostFacts, *, is_manager: bool) -> Iterator[Objection]:
+    """Warn of a host that is too small for the role that it is about to get."""
+    if facts.memory_bytes is not None:
+        yield from objections_of(
+            name, "", judge_memory(facts.memory_bytes, is_manager=is_manager)
+        )
 
 
 def same_machines(facts: Mapping[str, HostFacts]) -> Iterator[Objection]:

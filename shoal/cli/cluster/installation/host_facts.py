@@ -28,6 +28,7 @@ part systemd; [ -d /run/systemd/system ] && echo yes
 part controllers; cat /sys/fs/cgroup/cgroup.controllers
 part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
 part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
+part memory; sed -n 's/^MemTotal: *\([0-9]*\) kB/\1/p' /proc/meminfo
 part version; shoal --version
 # While the agent keeps crashing, the socket answers with an error, or before 0.5 not at all.
 part running; timeout 20 shoal dial-stdio ${1:+"$1"} && echo yes
@@ -55,6 +56,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         identity: differs between hosts, also between clones of one image.
         clock_ahead: seconds by which its clock is ahead of this machine's.
         free_bytes: on the file system of /var/lib/shoal; None if unknown.
+        memory_bytes: the size of its memory; None if unknown.
         shoal_version: of the `shoal` on root's PATH; empty if there is none.
         is_running: Shoal's agent accepts connections, and there is no `crash`.
         crash: the cause, if its agent or its manager keeps crashing.
@@ -77,6 +79,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     identity: str = ""
     clock_ahead: float = 0
     free_bytes: int | None = None
+    memory_bytes: int | None = None
     shoal_version: str = ""
     is_running: bool = False
     crash: str = ""
@@ -119,6 +122,7 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         identity=line("identity"),
         clock_ahead=clock_ahead,
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
+        memory_bytes=int(line("memory")) << 10 if line("memory").isdecimal() else None,
         shoal_version=line("version").removeprefix("shoal "),
         is_running=answers and not crash,
         crash=crash,

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from shoal.cli.cluster.installation.checks import Applicant, check_hosts
+from shoal.cli.cluster.installation.checks import Applicant, check_hosts, memory_warnings
 from shoal.cli.cluster.installation.host_facts import HostFacts, parse_facts
 
 UFW = """-P INPUT DROP
@@ -138,3 +138,15 @@ def test_missing_memory_controller_is_a_warning(controllers, is_warned):
     facts = parse_facts(f"\n@@controllers\n{controllers}\n", 0)
     applicant = host(lacks_memory_controller=facts.lacks_memory_controller)
     assert found(applicant) == [("a", "system", True)] * is_warned
+
+
+@pytest.mark.parametrize(
+    ("kilobytes", "too_small_for"),
+    [("926000", []), ("440000", ["manager"]), ("230000", ["manager", "worker"]), ("", [])],
+)
+def test_host_with_too_little_memory_for_its_role_gets_a_warning(kilobytes, too_small_for):
+    facts = parse_facts(f"\n@@memory\n{kilobytes}\n", 0)
+    for role in ("manager", "worker"):
+        warnings = list(memory_warnings("a", facts, is_manager=role == "manager"))
+        assert len(warnings) == (role in too_small_for)
+        assert all(found.is_warning and f"for a {role}" in found.text for found in warnings)
