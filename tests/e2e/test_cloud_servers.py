@@ -116,5 +116,10 @@ def test_key_and_range_of_cluster_create_serve_later_commands(hosts, laptop):
         line for line in said.splitlines() if line.startswith(("  ssh-add", "  docker"))
     ]
     laptop.configure_ssh("IdentityAgent SSH_AUTH_SOCK")
-    done = laptop.run("ssh-agent", "sh", "-ec", "\n".join(commands))
+    install_docker = (  # in the mount namespace of that sshd
+        f"ssh m1 'mkdir /run/bin && ln -s {shutil.which('docker')} /run/bin"
+        " && mount -t overlay -o lowerdir=/run/bin:/usr/bin bin /usr/bin'"
+    )
+    script = "\n".join([commands[0], install_docker, *commands[1:]])
+    done = laptop.run("ssh-agent", "sh", "-ec", script)
     assert "Leader" in done.stdout, done.stderr

@@ -40,6 +40,7 @@ _AUTHENTICATED = re.compile(
 )
 _NO_ERROR = re.compile(
     r"^(Authenticated |Transferred: |Bytes per second: ).*\n?"
+    r"|^Permission denied, please try again.*\n?"
     r"|^\*\* WARNING: .* post-quantum .*\n(\*\* .*\n?)*",  # since OpenSSH 10.1
     re.MULTILINE,
 )
@@ -109,7 +110,8 @@ class SshLogin:
             refusals.append(
                 f"With the key {key}: {finished.errors}" if key else finished.errors
             )
-        return finished._replace(errors="\n".join([*refusals, _KEY_ADVICE]))
+        lines = "\n".join([*refusals, _KEY_ADVICE]).splitlines()
+        return finished._replace(errors=" ".join(lines))  # a saved cluster has a line per host
 
     async def _run(self, command: str, options: Sequence[str] = ()) -> Finished:
         rest = ("--", self._host, command) if command else ("-fN", "--", self._host)

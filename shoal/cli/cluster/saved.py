@@ -102,8 +102,9 @@ def _print_docker_commands(context: str, manager: SshEndpoint) -> None:
     if not manager.path and not is_too_old:
         url += DEFAULT_SOCKET
     if key := saved_key(manager):  # `docker` has no flag for it
-        print(printable(f"  ssh-add {shlex.quote(key)}"))
-    print(printable(f"  docker context create {context} --docker {shlex.quote(f'host={url}')}"))
+        print(f"  ssh-add {printable(shlex.quote(key))}")
+    host = printable(shlex.quote(f"host={url}"))
+    print(f"  docker context create {context} --docker {host}")
     print(f"  docker --context {context} node ls")
     if is_too_old:
         print(

@@ -64,7 +64,7 @@ def test_printed_context_names_shoals_socket_if_docker_accepts_it(
     assert main(["cluster", "use", "prod"]) == 0
     printed = capsys.readouterr().out
     assert f"--docker host=ssh://root@prod{path}\n" in printed
-    assert "ssh-add '/my keys/prod.pem'" in printed
+    assert "\n  ssh-add '/my keys/prod.pem'" in printed
     assert ("also has Docker Engine" in printed) == (not path)
 
 

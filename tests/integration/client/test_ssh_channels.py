@@ -150,5 +150,5 @@ async def test_failed_login_is_reported_with_the_reason_of_ssh(url, tmp_path):
     with pytest.raises(Unavailable, match=r"Connection refused$"):
         await with_spares(f"ssh://127.0.0.1:{free_port()}", 2).__aenter__()
     (tmp_path / "key.pub").unlink()  # the authorized keys
-    with pytest.raises(Unavailable, match=r"Permission denied \(publickey\)\.\nLoad your key"):
+    with pytest.raises(Unavailable, match=r"Permission denied \(publickey\)\. Load your key"):
         await with_spares(url, 2).__aenter__()
