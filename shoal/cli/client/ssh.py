@@ -110,8 +110,9 @@ class SshLogin:
             refusals.append(
                 f"With the key {key}: {finished.errors}" if key else finished.errors
             )
+        # One line, because the error of a saved cluster lists each host on its own.
         lines = "\n".join([*refusals, _KEY_ADVICE]).splitlines()
-        return finished._replace(errors=" ".join(lines))  # a saved cluster has a line per host
+        return Finished(SSH_FAILED, b"", " ".join(lines))
 
     async def _run(self, command: str, options: Sequence[str] = ()) -> Finished:
         rest = ("--", self._host, command) if command else ("-fN", "--", self._host)
