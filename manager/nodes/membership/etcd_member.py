@@ -195,7 +195,8 @@ class EtcdMember:
         if left := [member.name or f"{member.id:x}" for member in await others()]:
             raise Unavailable(
                 f"etcd still lists the members {', '.join(left)} after --force-new-cluster: if"
-                " this error repeats, restore a backup with `shoal restore --force`"
+                " this error repeats, run `shoal restore --force` with a backup, which loses"
+                " the changes since that backup"
             )
 
     async def ensure_snapshot(self) -> None:

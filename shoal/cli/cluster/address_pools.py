@@ -4,7 +4,6 @@ import argparse
 from collections.abc import Sequence
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.follower import Follower
 from shoal.model.api.routes.docker_routes import SWARM_INSPECT
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.addresses import network_of
@@ -49,7 +48,7 @@ def given_pools(arguments: argparse.Namespace) -> tuple[str, ...]:
 
 async def require_pools(manager: Client, pools: Sequence[str]) -> None:
     """Refuse to continue a cluster that was created with other ranges."""
-    swarm = await Follower().ask(manager.get, SWARM_INSPECT.path(), _Swarm)
+    swarm = await manager.get(SWARM_INSPECT.path(), _Swarm)
     if set(swarm.default_addr_pool) != set(pools):
         raise FailedPrecondition(
             f"the cluster exists, and keeps its IP ranges {', '.join(swarm.default_addr_pool)}:"
