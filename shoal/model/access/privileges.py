@@ -14,6 +14,7 @@ from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.run_options import run_options, with_run_options
+from shoal.model.services.dockerenv import DOCKERENV_LABEL
 from shoal.model.services.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
 from shoal.model.services.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.shoal_labels import PREFIX
@@ -99,7 +100,8 @@ def of_host_config(host: HostConfig) -> Iterator[str]:
 
 def of_labels(labels: Mapping[str, str]) -> Iterator[str]:
     """Yield the reserved labels that mark Shoal's own containers."""
-    return (f"the container label {name}" for name in labels if name.startswith(PREFIX))
+    reserved = (name for name in labels if name.startswith(PREFIX) and name != DOCKERENV_LABEL)
+    return (f"the container label {name}" for name in reserved)
 
 
 def of_service(spec: ServiceSpec) -> Iterator[str]:

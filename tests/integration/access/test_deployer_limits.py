@@ -138,3 +138,14 @@ async def test_deployer_s_new_spec_for_one_service_is_checked(port: Port) -> Non
             assert (await port.ask(route, deployer, named(name, labels, Env=["A=b"])))[
                 0
             ] == status
+
+
+async def test_dockerenv_label_is_no_privilege(port: Port) -> None:
+    deployer = await port.certificate("deployer")
+    for name, label, expected in (
+        ("a", "shoal.dockerenv", 201),
+        ("b", "shoal.api-socket", 403),
+    ):
+        spec = named(name, {}, Labels={label: "true"})
+        status, answer = await port.ask("POST /services/create", deployer, spec)
+        assert status == expected, answer
