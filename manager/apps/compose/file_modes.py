@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, MountedFile
+from manager.apps.compose.file_readers import can_read
 from shoal.model.apps.files.compose_files import PROGRAMS
 from shoal.model.apps.files.file_modes import LocalMode
 from shoal.model.apps.versions import short_name
@@ -86,7 +87,7 @@ def with_file_modes(
     wanted = {(mount.file.section, mount.file.target): mount.wanted for mount in mounts}
     forms = {_key(mount.file.section, mount.file.target): mount.form.text for mount in mounts}
     spec = service.spec
-    container = spec.task_template.container_spec or ContainerSpec()
+    container = _container(spec)
     changed = {
         section: tuple(
             replace(one, file=wanted.get((section, one.file.name), one.file))
@@ -106,8 +107,11 @@ def file_mode_notices(
     contents: Mapping[str, bytes],
 ) -> Iterator[str]:
     """Name the files whose mode in the container differs in a way that programs notice."""
+    container = _container(service.spec)
+    has_new_user = stored is None or _container(stored).user != container.user
     for mount in _mounts(service, stored, local):
-        if text := _notice(mount, contents.get(mount.file.path, b"")):
+        text = _notice(mount, contents.get(mount.file.path, b""))
+        if text := text or _unreadable_notice(mount, container, has_new_user=has_new_user):
             yield f"service {short_name(service.spec)}: {text}"
 
 
@@ -130,6 +134,25 @@ def _notice(mount: _Mount, content: bytes) -> str:
             f" refuses that, as PostgreSQL does, {_how_to_set(file)}"
         )
     return ""
+
+
+def _unreadable_notice(mount: _Mount, container: ContainerSpec, *, has_new_user: bool) -> str:
+    """Name a file whose owner and mode shut the user out; only once if that is uncertain."""
+    file, form, wanted = mount.file, mount.form, mount.wanted
+    if mount.is_old or not form.has_owner or wanted.mode & stat.S_IROTH:
+        return ""
+    if (file.uid and file.mode is not None) or (is_readable := can_read(container, wanted)):
+        return ""
+    if is_readable is False:
+        result = f"the user {container.user} cannot read it. To change that"
+    elif has_new_user or mount.earlier != form:
+        result = "other users in the container cannot read it. If the program needs that"
+    else:
+        return ""
+    return (
+        f"{file.path} keeps its owner {wanted.uid}:{wanted.gid} and its mode {wanted.mode:04o},"
+        f" so {result}, run `chmod a+r` on the file, or {_how_to_set(file)}"
+    )
 
 
 def _how_to_set(file: MountedFile) -> str:
@@ -175,10 +198,14 @@ def _mounts(
 
 def deployed_files(spec: ServiceSpec | None) -> dict[_Place, str]:
     """Return the names of a spec's secrets and configs, by section and target."""
-    container = (spec.task_template.container_spec if spec else None) or ContainerSpec()
+    container = _container(spec)
     secrets = {("secrets", s.file.name): s.secret_name for s in container.secrets if s.file}
     configs = {("configs", c.file.name): c.config_name for c in container.configs if c.file}
     return secrets | configs
+
+
+def _container(spec: ServiceSpec | None) -> ContainerSpec:
+    return (spec.task_template.container_spec if spec else None) or ContainerSpec()
 
 
 def _key(section: str, target: str) -> str:

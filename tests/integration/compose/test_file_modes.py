@@ -110,7 +110,55 @@ async def test_mounts_of_an_earlier_release_change_only_with_the_advice(app: Set
         .replace("[start.sh]", f"[{{source: start.sh, {steps[1]}}}]")
     )
     await app.deploy(advised, FILES, file_modes=OF_SERVER)
-    assert (modes(app), app.notices) == (KEPT, "")
+    assert modes(app) == KEPT
+    assert "before 0.6" not in app.notices
+    await app.deploy(advised, FILES, file_modes=OF_SERVER)
+    assert app.notices == ""
+
+
+def with_keys(keys: str) -> str:
+    return SHOP.replace("image: db:1", f"image: db:1\n    {keys}")
+
+
+@with_app
+async def test_each_deploy_names_a_file_that_shuts_out_the_user(app: SettingsApp):
+    for user, local in (
+        ("1000", LocalMode(0o600, (997, 997))),
+        ("1000:1000", LocalMode(0o660, (0, 998))),
+        ("1000:998", LocalMode(0o600, (997, 998))),
+    ):
+        for _ in range(2):
+            await app.deploy(with_keys(f"user: '{user}'"), FILES, file_modes={"./key": local})
+            uid, gid = local.owner
+            assert (
+                f"service db: ./key keeps its owner {uid}:{gid} and its mode {local.mode:04o},"
+                f" so the user {user} cannot read it"
+            ) in app.notices
+    await app.deploy(with_keys("user: '1000'"), FILES, file_modes=OF_LAPTOP)
+    assert "./key keeps the owner 997:998" in app.notices
+    readable = {"./key": LocalMode(0o644, (997, 998))}
+    await app.deploy(with_keys("user: '1000'"), FILES, file_modes=readable)
+    assert "keeps" not in app.notices
+
+
+@with_app
+async def test_private_file_is_named_once_if_the_image_decides_who_reads_it(app: SettingsApp):
+    of_group = {"./key": LocalMode(0o640, (0, 998))}
+    for keys in ("", "user: node", "user: '1000'"):
+        await app.deploy(with_keys(keys), FILES, file_modes=of_group)
+        assert "./key keeps its owner 0:998 and its mode 0640, so other users" in app.notices
+        await app.deploy(with_keys(keys), FILES, file_modes=of_group)
+        assert "keeps" not in app.notices
+
+
+@with_app
+async def test_private_file_that_the_user_can_read_is_not_named(app: SettingsApp):
+    local = {"./key": LocalMode(0o640, (999, 998))}
+    for keys in ("user: '999'", "user: '5:998'", "group_add: ['998']", "user: root"):
+        await app.deploy(with_keys(keys), FILES, file_modes=local)
+        assert "keeps" not in app.notices
+    await app.deploy(with_keys("user: '0:0'\n    cap_drop: [ALL]"), FILES, file_modes=local)
+    assert "so the user 0:0 cannot read it" in app.notices
 
 
 @with_app
