@@ -21,7 +21,7 @@ from google.protobuf.descriptor import FieldDescriptor
 
 import proto
 import shoal
-from shoal.cli.__main__ import VERBS
+from shoal.cli import __main__ as cli
 from shoal.model import run_options
 
 ROOT = Path(shoal.__file__).parents[1]
@@ -43,26 +43,42 @@ join_wire = _module("shoal.common.cluster.join_wire", "shoal.common.join_wire")
 labels = _module("shoal.model.shoal_labels", "shoal.model.own_labels")
 
 
-def flags() -> Words:
-    """Map `shoal VERB ...` to its flags and arguments."""
-    found: Words = {}
-    for verb in VERBS:
-        parser = argparse.ArgumentParser(prog=f"shoal {verb.name}")
+def commands() -> Iterator[argparse.ArgumentParser]:
+    """Yield the parser of each `shoal VERB ...`."""
+    parser_class = getattr(cli, "Parser", argparse.ArgumentParser)  # its own since 0.3
+    for verb in cli.VERBS:
+        parser = parser_class(prog=f"shoal {verb.name}")
         importlib.import_module(verb.module).add_arguments(parser)
-        found |= _flags(parser)
-    return found
+        yield from _with_subcommands(parser)
 
 
-def _flags(parser: argparse.ArgumentParser) -> Words:
-    own: Words = {}
-    found = {parser.prog: own}
+def _with_subcommands(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
+    yield parser
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             for subparser in action.choices.values():
-                found |= _flags(subparser)
-        else:
+                yield from _with_subcommands(subparser)
+
+
+def flags(parser: argparse.ArgumentParser) -> Words:
+    """Map a command's flags and arguments to their choices."""
+    found: Words = {}
+    for action in parser._actions:
+        if not isinstance(action, argparse._SubParsersAction):
             choices = dict.fromkeys(map(str, action.choices or ()))
-            own |= dict.fromkeys(action.option_strings or [action.dest], choices)
+            found |= dict.fromkeys(action.option_strings or [action.dest], choices)
+    return found
+
+
+def abbreviations(parser: argparse.ArgumentParser) -> Words:
+    """Map each accepted beginning of a long flag to the names of the flag that it selects."""
+    actions = parser._option_string_actions
+    found: Words = {}
+    for word in {flag[:end] for flag in actions for end in range(3, len(flag) + 1)}:
+        if word in actions:
+            found[word] = dict.fromkeys(actions[word].option_strings)
+        elif len(matches := parser._get_option_tuples(word)) == 1:
+            found[word] = dict.fromkeys(matches[0][0].option_strings)
     return found
 
 
@@ -130,7 +146,9 @@ def joining() -> Words:
 
 
 def vocabulary() -> Iterator[tuple[str, Words]]:
-    yield "shoal", flags()
+    parsers = list(commands())
+    yield "shoal", {parser.prog: flags(parser) for parser in parsers}
+    yield "abbreviations", {parser.prog: abbreviations(parser) for parser in parsers}
     yield "host.toml", dict.fromkeys(config.HostConfig.__struct_fields__)
     yield "labels of services", dict.fromkeys(labels.OF_SERVICES)
     yield "labels of secrets and configs", dict.fromkeys(labels.OF_PAYLOADS)

@@ -122,6 +122,7 @@ def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
     [
         ("access add bob --a m1", "access add bob --address m1"),
         ("access update bob --a=m1", "access update bob --address m1"),
+        ("app restore shop --skip data", "app restore shop --skip-volume data"),
         ("deploy --d", "deploy --dry-run"),
         ("deploy --c prod --no-ca", "deploy --context prod --no-cache"),
         ("host --l a=b --no", "host --labels a=b --no-tlsverify"),
