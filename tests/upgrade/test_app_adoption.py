@@ -15,7 +15,7 @@ from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import restart_with
 from tests.upgrade.user import User
-from tests.upgrade.versions import SECOND, TODAY, Version, since_second
+from tests.upgrade.versions import SECOND, TODAY, Version, since_second, since_third
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
@@ -322,7 +322,7 @@ def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
         app.await_releases("1", "1", "1")
 
 
-@pytest.mark.parametrize("release", ["third", "fourth", "fifth", "sixth"], indirect=True)
+@since_third
 def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
     cluster, apps = user.cluster, list[App]()
     user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
@@ -358,7 +358,7 @@ def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
         app.await_releases("1", "1")
 
 
-@pytest.mark.parametrize("release", ["third", "fourth", "fifth", "sixth"], indirect=True)
+@since_third
 def test_automatic_canary_and_promotion_go_on_after_an_upgrade(user):
     user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
     judged, promoted = apps = [App(user, n, routed_web(n)) for n in ("judged", "promoted")]

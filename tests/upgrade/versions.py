@@ -116,6 +116,8 @@ _OLDER = ("first", "second", "third", "fourth", "fifth")
 _FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "sixth"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
+since_third = pytest.mark.parametrize("release", _FIXTURES[2:], indirect=True)
+"""Leaves out 0.2 too."""
 
 
 @pytest.fixture(params=_FIXTURES, ids=list(RELEASES))

@@ -4,12 +4,13 @@ COMPAT(peer 0.5): `Capability` has the first release of each feature.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
 from manager.state.capabilities import capabilities_of_version
@@ -23,7 +24,15 @@ from shoal.model.ingress.domain_label import REDIRECT_LABEL, TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.services.dockerenv import requested
 from shoal.model.services.endpoint_options import has_endpoint_options, has_lan_route
-from shoal.model.shoal_labels import OVERLAP, UPDATE_SCHEDULE, is_on
+from shoal.model.shoal_labels import (
+    CHECK_DATA,
+    IGNORE_PATHS,
+    OVERLAP,
+    RESTORE_TEST,
+    UNPIN_PATHS,
+    UPDATE_SCHEDULE,
+    is_on,
+)
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 
@@ -60,12 +69,57 @@ FEATURES = (
     Feature(Capability.DOCKERENV, lambda spec: bool(requested(container_of(spec).labels))),
 )
 
+NEWER_LABELS = {
+    RESTORE_TEST: Capability.RESTORE_TESTS,
+    CHECK_DATA: Capability.DATA_WORK,
+    REDIRECT_LABEL: Capability.REDIRECTS,
+    UNPIN_PATHS: Capability.DATA_WORK,
+    UPDATE_SCHEDULE: Capability.IMAGE_UPDATES,
+    IGNORE_PATHS: Capability.APP_LIFECYCLE,
+}
+"""The `shoal.` labels since 0.4, each with a capability of the release that added it.
+
+A leader validates each spec of a rollout only when it writes it, and rejects unknown labels.
+Leaders before 0.3 run no rollouts, so all others know the labels of 0.3.
+"""
+
 
 async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> None:
-    """Raise `InvalidArgument` if the plan needs newer nodes. Nodes that are down are ignored.
+    """Raise `InvalidArgument` if the plan needs newer nodes, other than those that are down."""
+    await _check_features(view, plan, ask)
+    await _check_labels(view, plan, ask)
 
-    Nodes are checked only if a service starts using a feature, or a network gets a new subnet.
-    """
+
+async def _check_labels(view: View, plan: DeployPlan, ask: AskAgent) -> None:
+    """Refuse a label at which an older manager, as the leader, would stop the rollout."""
+    written = [
+        (step.spec, label) for step in plan.services for label in _validated_labels(step)
+    ]
+    if not written:
+        return
+    found = await _capabilities(NodeQueries(ask, _QUICK_SECONDS), _ready_managers(view))
+    refusals = [
+        f"service {short_name(spec)} has the label {label}, which needs Shoal"
+        f" {NEWER_LABELS[label].since} on all managers: upgrade {', '.join(old)}, or remove the"
+        " label"
+        for spec, label in written
+        if (old := _lacking(found, NEWER_LABELS[label]))
+    ]
+    if refusals:
+        raise InvalidArgument.listing(refusals)
+
+
+def _validated_labels(step: ServiceStep) -> Iterator[str]:
+    """Yield the `NEWER_LABELS` that the leader validates: in an update, the changed ones."""
+    before, after = step.spec_change
+    stored = before.labels if before and step.action is not Action.RECREATE else {}
+    for label, value in after.labels.items() if after else ():
+        if label in NEWER_LABELS and stored.get(label) != value:
+            yield label
+
+
+async def _check_features(view: View, plan: DeployPlan, ask: AskAgent) -> None:
+    """Check the nodes if a service starts using a feature, or a network gets a new subnet."""
     new_uses = [
         (after, feature)
         for before, after in (step.spec_change for step in plan.services)
@@ -102,8 +156,7 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
 
 async def require_new_managers(view: View, ask: AskAgent, needed: Capability) -> None:
     """Raise if a manager is too old for a feature: as the leader, it would ignore it."""
-    managers = (node for node in _ready_nodes(view) if node.manager is not None)
-    await require_new_nodes(ask, managers, needed)
+    await require_new_nodes(ask, _ready_managers(view), needed)
 
 
 async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], needed: Capability) -> None:
@@ -142,3 +195,7 @@ async def _capabilities(queries: NodeQueries, nodes: Iterable[Node]) -> _Found:
 
 def _ready_nodes(view: View) -> list[Node]:
     return [node for node in view.nodes() if counts_as_ready(view, node)]
+
+
+def _ready_managers(view: View) -> list[Node]:
+    return [node for node in _ready_nodes(view) if node.manager is not None]

@@ -15,7 +15,7 @@ from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from tests.polling import until
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
-from tests.unit.manager.backup.test_volume_schedule import alerted
+from tests.unit.manager.backup.test_volume_schedule import alerted, deploy_untested
 
 ONLY_THE_LAST = Retention(hourly=0, daily=1, weekly=0, monthly=0)
 PASSED = volume_jobs.Tested(checked="1 file")
@@ -176,7 +176,7 @@ async def test_label_turns_tests_off(apps) -> None:
     await scheduled(apps)
     apps.disks.tested = FAILED
     await run_test(apps)
-    await apps.deploy(app_with("data", deploy={"labels": {"shoal.backup.test": "false"}}))
+    await deploy_untested(apps, "data")
     assert (await run_test(apps)).result == "off"
     await asyncio.sleep(20 * MINUTE)
     assert (status(apps).state, len(apps.disks.tests)) == ("ok", 1)

@@ -17,11 +17,13 @@ from manager.reboots.obstacles import before_moves
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
 from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeSchedule
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
 from tests.polling import until
 from tests.simulation.virtual_time import run_virtually
+from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.backup.backed_up_apps import (
     HOUR,
     MINUTE,
@@ -31,8 +33,12 @@ from tests.unit.manager.backup.backed_up_apps import (
     simulated,
 )
 
-UNTESTED = app_with("data", deploy={"labels": {"shoal.backup.test": "false"}})
-"""A restore test also lists the snapshots, and postpones the thinning."""
+
+async def deploy_untested(apps, *services: str) -> None:
+    """A restore test also lists the snapshots, and postpones the thinning."""
+    for node in list(apps.memory.nodes()):  # managers before 0.4 reject the label
+        await describe(apps.manager, node.id, plugins=(OWN_CAPABILITIES,))
+    await apps.deploy(app_with(*services, deploy={"labels": {"shoal.backup.test": "false"}}))
 
 
 def alerted(apps) -> list[str]:
@@ -266,7 +272,7 @@ async def saved_count(repository, is_reached) -> None:
 
 @simulated
 async def test_frequent_backups_are_thinned_together_and_by_the_same_rules(apps) -> None:
-    await apps.deploy(UNTESTED)
+    await deploy_untested(apps, "data")
     retention = Retention(hourly=0, daily=1, weekly=0, monthly=0)
     await apps.schedule(cron="* * * * *", retention=retention)
     repository = apps.storage.repositories["shop_data"]
@@ -281,8 +287,7 @@ async def test_frequent_backups_are_thinned_together_and_by_the_same_rules(apps)
 @simulated
 async def test_volumes_of_an_app_lose_the_same_backups(apps) -> None:
     """Else a restore to a time would take rows, and files from before their uploads."""
-    labels = {"labels": {"shoal.backup.test": "false"}}
-    await apps.deploy(app_with("db", "files", deploy=labels))
+    await deploy_untested(apps, "db", "files")
     await apps.schedule(cron="* * * * *", retention=Retention(hourly=0, daily=1))
     await asyncio.sleep(3 * MINUTE)
     await apps.back_up(volumes=("files",))
@@ -294,7 +299,7 @@ async def test_volumes_of_an_app_lose_the_same_backups(apps) -> None:
 
 @simulated
 async def test_backup_from_before_a_gradual_loss_of_data_is_kept(apps) -> None:
-    await apps.deploy(UNTESTED)
+    await deploy_untested(apps, "data")
     await apps.schedule(cron="*/20 * * * *", retention=Retention(hourly=3, daily=1))
     repository = apps.storage.repositories["shop_data"]
     hour = next_time("@hourly", apps.now())
@@ -313,7 +318,7 @@ def test_thinning_does_not_wait_after(cause: str) -> None:
 
 async def thin_after(cause: str) -> None:
     async with backed_up_apps() as apps:
-        await apps.deploy(UNTESTED)
+        await deploy_untested(apps, "data")
         retention = Retention(hourly=0, daily=1, weekly=0, monthly=0)
         await apps.schedule(cron="* * * * *", retention=retention)
         repository = apps.storage.repositories["shop_data"]

@@ -19,6 +19,7 @@ from shoal.model.states import NodeState
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
+from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.database_nodes import DATA, HOME, official
 from tests.unit.manager.apps.plan.test_risks import mount
 from tests.unit.manager.apps.test_stop_and_start import stop
@@ -70,6 +71,7 @@ async def test_other_major_is_refused_unless_overridden(shop):
     assert "--upgrade-data" not in await refusal(shop, db(9.6))
     for command in (["-c", "fsync=off"], ["postgres", "-c", "config_file=/etc/pg.conf"]):
         assert CANNOT_OPEN in await refusal(shop, db(17, command=command))
+    await report_abilities(shop.manager, OWN_CAPABILITIES)
     assert not await shop.risks(db(17, deploy={"labels": {"shoal.volumes.check": "false"}}))
     await shop.deploy(db(17), skip_data_check=True, confirmed=())
     assert f"warning: service db: {CANNOT_OPEN}" in shop.notices

@@ -265,6 +265,7 @@ def postgres(major: int, **more) -> dict:
 def test_only_files_that_cannot_work_are_refused(service, files, refusal: str) -> None:
     @simulated
     async def run(apps) -> None:
+        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await backed_up(apps, service)
         apps.disks.postgres_versions["old"] = files
         before = task_ids(apps, "data")
