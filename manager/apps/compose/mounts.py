@@ -23,7 +23,8 @@ from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 _REFUSED_TYPES = {
-    "cluster": "there are no CSI volumes: use a named volume, with NFS in its driver_opts",
+    "cluster": "there are no CSI volumes: use a named volume, with NFS in its driver_opts, and"
+    " deploy as an admin",
     "npipe": "named pipes are for Windows: bind a Unix socket",
 }
 

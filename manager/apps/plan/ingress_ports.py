@@ -70,7 +70,7 @@ def _clash_with_ingress(view: View, spec: ServiceSpec) -> str:
         service.spec.name != spec.name for service, _ in routed_services(view)
     ):
         return text
-    return f"{text}. Or run `shoal ingress off`: no other service has a domain"
+    return f"{text}. Or run `shoal ingress off` as an admin: no other service has a domain"
 
 
 def _what_to_write(spec: ServiceSpec) -> str:

@@ -63,5 +63,6 @@ def _long_grace_notices(plan: DeployPlan) -> Iterator[str]:
         if after and outlasts_shutdown(after) and not (before and outlasts_shutdown(before)):
             yield (
                 f"service {short_name(after)} may not get its whole stop_grace_period in a"
-                f" reboot: {SHUTDOWN_LIMIT}. Run `shoal node drain --wait NODE` before one"
+                f" reboot: {SHUTDOWN_LIMIT}. Run `shoal node drain --wait NODE` before one,"
+                " as an admin"
             )

@@ -150,7 +150,9 @@ class ResponseCheck(LocalCluster):
             # COMPAT(peer 0.2): It was not asked to turn the ingress on: a client before 0.3
             # does that afterwards.
             if self._rollout.is_rollback or self._rollout.is_of_settings:
-                self._ingress.note("No domain is reachable until you run: shoal ingress on")
+                self._ingress.note(
+                    "No domain is reachable until an admin runs: shoal ingress on"
+                )
             return {}
         self._domains, problems = await prepare_routing(
             self, self._statuses, self._ingress, email or "", is_new=is_new

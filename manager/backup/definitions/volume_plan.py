@@ -129,7 +129,7 @@ def _omissions(
         if draft.keyed(ReplicatedVolume, name) is None:
             yield (
                 f"volume {name} was replicated, and gets only one copy: run"
-                f" `shoal volume replicate {name}` afterwards"
+                f" `shoal volume replicate {name}` afterwards, as an admin"
             )
     for data in uncovered_data(draft, draft.services_of_app(definition.app)):
         yield f"{data.mount} of {data.service} is in no backup: bring its data yourself"

@@ -53,5 +53,8 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
     if excluded := excluded_by(node):
         obstacle = excluded[0]
     elif services and not accepts_new_tasks(node):
-        obstacle = f"that node accepts no tasks: run `shoal node activate {quote(node.name)}`"
+        obstacle = (
+            f"that node accepts no tasks: run `shoal node activate {quote(node.name)}` as an"
+            " admin"
+        )
     return RestoreTarget(node_id=node.id, hostname=node.name, obstacle=obstacle)

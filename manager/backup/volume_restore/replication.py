@@ -88,5 +88,5 @@ def _check_nodes(view: View, volume: RestoredVolume, size: int) -> None:
 def _stays_plain(name: str, reason: str) -> str:
     return (
         f"volume {name} is restored, but has only one copy: {reason.rstrip('.')}. When that is"
-        f" fixed, run `shoal volume replicate {quote(name)}`"
+        f" fixed, run `shoal volume replicate {quote(name)}` as an admin"
     )

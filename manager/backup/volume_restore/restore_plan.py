@@ -94,7 +94,7 @@ def plan_restore(
     if request.node and not any(is_homeless(view, target) for _, target in pairs):
         raise InvalidArgument(
             "a node can be named only for volumes that have none, or one that is down: move"
-            " the others with `shoal volume move`",
+            " the others with `shoal volume move` as an admin",
             field="Node",
         )
     volumes = tuple(placed(view, pairs, request.node))

@@ -165,7 +165,9 @@ def _choose(
         if not node.is_connected:
             return "it is down"
         if not accepts_new_tasks(node):
-            return f"it accepts no tasks: run `shoal node activate {quote(node.name)}`"
+            return (
+                f"it accepts no tasks: run `shoal node activate {quote(node.name)}` as an admin"
+            )
         for volume in group:
             if (volume.volume, node.id) in taken:
                 return f"another replica has its volume {volume.volume} there"

@@ -35,11 +35,12 @@ def why_not_acme(name: str, spec: IngressSpec, why_no_zone: str | None = None) -
     if _within(name, ("localhost",)) or (is_public and is_reserved):
         return "no public authority signs this name"
     if not directory:
-        return "for a public certificate, run `shoal ingress on --email ADDRESS`"
+        return "for a public certificate, run `shoal ingress on --email ADDRESS` as an admin"
     if is_wildcard(name) and not spec.dns_hook and why_no_zone != "":
         return "a wildcard needs DNS-01: " + (
             why_no_zone
             or f"run `shoal dns add '{name}'`, or `shoal ingress on --dns-hook PROGRAM`"
+            " as an admin"
         )
     return ""
 

@@ -90,7 +90,10 @@ def _why_too_few_nodes(view: View, spec: ServiceSpec, new: list[str]) -> str:
     if len(able := by_reason.pop("", [])) >= COPIES:
         return ""
     if not by_reason:
-        return "it needs two nodes, and the cluster has one. Add a node with `shoal node add`"
+        return (
+            "it needs two nodes, and the cluster has one. Add a node with `shoal node add` as"
+            " an admin"
+        )
     details = [f"{first_names(names, _NAMED)}: {why}" for why, names in by_reason.items()]
     count = f"only {able[0]} can" if able else "none can"
     return (

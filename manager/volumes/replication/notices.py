@@ -40,18 +40,19 @@ def replication_notices(
     earlier = labelled_volumes(before) if before is not None else ()
     for mount in volume_mounts(spec):
         name = mount.source
-        command = f"shoal volume replicate {quote(name)}"
         if view.keyed(ReplicatedVolume, name) is not None:
             if name not in labelled and (name in earlier or COPIES_LABEL in labels_of(mount)):
                 yield (
                     f"volume {name} stays replicated, because a label never converts a volume:"
-                    f" to make it a plain volume, run `{command} --off`"
+                    " to make it a plain volume, run"
+                    f" `shoal volume replicate {quote(name)} --off` as an admin"
                 )
         elif name in labelled and exists(view, name) and not pending_request(view, name):
             hosts = ", ".join(sorted(node.name for node in plain_nodes(view, name))) or "a node"
             yield (
                 f"volume {name} exists on {hosts} and is not replicated, because a label never"
-                f" converts a volume: to convert it, run `{command}`"
+                f" converts a volume: to convert it, run `shoal volume replicate {quote(name)}`"
+                " as an admin"
             )
     new = {name for name in labelled if not exists(view, name)}
     yield from failover_obstacles(view, spec, also=new)
@@ -97,7 +98,7 @@ def _how_to_replicate(view: View, name: str) -> str:
     if "{{" in name:
         return "give it a fixed name, and replicate it"
     if exists(view, name):
-        return f"to convert it, run `shoal volume replicate {quote(name)}`"
+        return f"to convert it, run `shoal volume replicate {quote(name)}` as an admin"
     return f"give it the label {COPIES_LABEL}=2 too"
 
 

@@ -95,7 +95,8 @@ def check_plain_volume(name: str, labels: Mapping[str, str]) -> None:
         raise InvalidArgument(
             "a node cannot create a replicated volume by itself. Put the label on a volume of"
             " `shoal deploy`, `docker stack deploy` or `docker service create`; or create the"
-            f" volume without it, and run `shoal volume replicate {quote(name or 'VOLUME')}`",
+            f" volume without it, and run `shoal volume replicate {quote(name or 'VOLUME')}`"
+            " as an admin",
             field="Labels",
         )
 

@@ -128,8 +128,8 @@ def _volume_obstacle(view: View, step: ServiceStep, found: Mismatch) -> str:
     if view.keyed(ReplicatedVolume, volume) or volume in labelled_volumes(step.spec):
         return (
             f"the replicated volume {volume}. With the old image, deploy without the label"
-            f" {COPIES}, and run `shoal volume replicate --off {volume}`. Then upgrade, and"
-            f" run `shoal volume replicate {volume}`"
+            f" {COPIES}, and run `shoal volume replicate --off {volume}` as an admin. Then"
+            f" upgrade, and run `shoal volume replicate {volume}`"
         )
     if found.new_place is None or found.new_place.source != volume:
         return (

@@ -169,7 +169,7 @@ def _conflicts(
         found = places[member.name] | {f"volume {name}": at for name, at in volumes.items()}
         if all(found.values()) and not frozenset.intersection(*found.values()):
             where = "; ".join(f"{what} on {node_names(view, at)}" for what, at in found.items())
-            move = ", or move a volume with `shoal volume move`" if volumes else ""
+            move = ", or move a volume with `shoal volume move` as an admin" if volumes else ""
             yield (
                 member,
                 (

@@ -86,7 +86,7 @@ async def test_publishing_ingress_port_is_rejected_with_advice(shop: AppCluster)
         " `x-shoal-domain: app.example.com` with your domain to the service, or deploy with"
         " `--domain proxy=app.example.com`: the ingress then forwards that domain's requests to"
         ' it. Or write `ports: ["8080:8000", "8443:8443", "8443:8443/udp"]`. Or run'
-        " `shoal ingress off`: no other service has a domain"
+        " `shoal ingress off` as an admin: no other service has a domain"
     )
     assert (await shop.deploy(project(proxy=web(*BOTH, domain="a.test")))).succeeded
 
