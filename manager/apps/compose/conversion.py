@@ -89,6 +89,11 @@ def _check_top_level(root: Element) -> None:
     root["version"].settle()  # obsolete in the Compose specification
     root["include"].refuse_if_set(UNRESOLVED)
     root["models"].refuse_if_set(NO_MODELS)
+    root["jobs"].refuse_if_set(
+        "a job is a service here: move it to services, with deploy.mode: replicated-job. In"
+        ' place of triggers, set shoal.job.schedule: "0 3 * * *" under deploy.labels, or start'
+        " it with `shoal run`"
+    )
     count = len(root["services"].entries())
     if count > MAX_SERVICES:
         raise InvalidArgument(

@@ -29,7 +29,7 @@ from shoal.model.compose.long_form import LONG_FORM, RESOURCE_KINDS
 from shoal.model.compose.yaml_documents import YamlDocument
 
 _MAX_CHAIN, _MAX_INCLUDES = 32, 500
-_INCLUDED_KINDS = ("services", "models", *RESOURCE_KINDS)
+_INCLUDED_KINDS = ("services", "jobs", "models", *RESOURCE_KINDS)
 
 
 class _Scope(msgspec.Struct, frozen=True, kw_only=True):
