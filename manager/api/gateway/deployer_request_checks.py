@@ -17,7 +17,6 @@ from manager.admission.deployer_write_checks import StoreLimits
 from manager.admission.host_resources import BUILT_IN_NETWORKS, HostResources
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http import body, versions
-from shoal.common.engine_http.call import BODY_LIMIT
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request, build_target
@@ -31,6 +30,7 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.spec.network import VXLAN_IDS, NetworkSpec
 from shoal.model.task_labels import SERVICE_NAME_LABEL
+from shoal.model.validate.limits import BODY_LIMIT
 
 _SHARED = "container:"
 _SHARED_MODES = ("network_mode", "pid_mode", "ipc_mode")

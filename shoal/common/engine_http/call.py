@@ -16,11 +16,10 @@ from shoal.common.engine_http.hop import HOP, LengthPrefixDecoder
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.validate.limits import BODY_LIMIT
 
 T = TypeVar("T", bound=msgspec.Struct)
 
-BODY_LIMIT = 8 << 20
-"""Enough for the largest useful request: a container that publishes every port."""
 BODY_SECONDS = 60.0
 _CHUNK_BYTES = 64 << 10
 _STREAM_FROM_BYTES = 256 << 10

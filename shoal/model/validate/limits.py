@@ -18,6 +18,8 @@ MAX_INTEGER = (1 << 63) - 1
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _SUSPECTS = (b"\\u0000", b"0" * 19, b"null")
 """JSON fragments that may mean a bad value: NUL, a 19-digit number, or null (for NaN)."""
+BODY_LIMIT = 8 << 20
+"""The size limit of a request: enough for a container that publishes every port."""
 SPEC_BYTES = 1 << 20
 """The size limit of a spec. One transaction must hold three: new, previous, and the tasks'."""
 

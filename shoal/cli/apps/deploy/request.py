@@ -5,6 +5,8 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
+
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.client.api import Client
@@ -14,8 +16,11 @@ from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.errors import NotFound
+from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
+from shoal.model.validate.limits import BODY_LIMIT
+
+_MIB = 1 << 20
 
 
 def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
@@ -36,7 +41,7 @@ async def deploy_request(
     """Return the deploy request, without built images yet."""
     services = {name: project.services[name] for name in services_to_deploy(project, options)}
     images = [str(service["image"]) for service in services.values() if "image" in service]
-    return DeployRequest(
+    request = DeployRequest(
         document=project.document,
         files=project.files,
         file_modes=await asyncio.to_thread(local_modes, project.files, project.directory),
@@ -57,6 +62,37 @@ async def deploy_request(
         origin=await asyncio.to_thread(project_origin, project.directory),
         commit=await asyncio.to_thread(project_commit, project.directory),
     )
+    check_size(request)
+    return request
+
+
+def check_size(request: DeployRequest) -> None:
+    """Refuse a request that a manager would not read, and name its largest parts."""
+    if (size := len(msgspec.json.encode(request))) <= BODY_LIMIT:
+        return
+    sizes = _file_sizes(request)
+    largest = [
+        f"{name} ({sizes[name] / _MIB:.1f} MiB)"
+        for name in sorted(sizes, key=sizes.__getitem__, reverse=True)
+    ]
+    raise InvalidArgument(
+        f"the project is too large: with its files in base64 it takes {size / _MIB:.1f} MiB,"
+        f" and a deploy can send {BODY_LIMIT // _MIB} MiB. Its largest parts are"
+        f" {first_names(largest, 3)}. Name only the files that the services need, or mount"
+        " their directory under volumes with :ro"
+    )
+
+
+def _file_sizes(request: DeployRequest) -> dict[str, int]:
+    """Return the bytes of each secret and config, of other files, and of the Compose files."""
+    sizes = {path: len(content) for path, content in request.files.items()}
+    for section in ("secrets", "configs"):
+        for key, declared in request.document.get(section, {}).items():
+            if top := declared.get("file", "").rstrip("/"):
+                paths = [path for path in request.files if f"{path}/".startswith(f"{top}/")]
+                sizes[f"{section}.{key}"] = sum(sizes.pop(path, 0) for path in paths)
+    sizes["the Compose files"] = len(msgspec.json.encode(request.document))
+    return {name: size for name, size in sizes.items() if size}
 
 
 async def check_file_support(
