@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
 from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_services
-from shoal.cli.apps.progress.display import open_display, say
+from shoal.cli.apps.progress.display import open_display, say, say_lines
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.apps.tasks.log_reader import read_log
@@ -75,7 +75,7 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
     except ClusterError as error:
         rollout.outcome = error
         current_result().note_error(error)
-        say(f"shoal: {error}")
+        say_lines(f"shoal: {error}")
         if isinstance(error, BuildFailed):
             current_result().code = "BuildFailed"
             _note_failure(ServiceFailure(service=error.service, message=str(error)))
@@ -92,7 +92,7 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         return 0
     for failure in verdict.failures:
         await print_failure(rollout.client, failure, verdict)
-    say(f"\n{verdict.summary}")
+    say_lines(f"\n{verdict.summary}")
     _print_status(verdict.status)
     return 1
 
@@ -154,7 +154,7 @@ async def print_failure(client: Client, failure: ServiceFailure, verdict: Verdic
         except (ClusterError, TimeoutError) as error:
             say(f"  (cannot read its log: {str(error) or 'no answer'})")
     if failure.outcome:
-        say(failure.outcome)
+        say_lines(failure.outcome)
 
 
 async def _print_last_output(client: Client, service: ServiceStatus, task_id: str) -> None:

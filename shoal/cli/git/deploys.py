@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Callable
 from contextlib import aclosing
 
-from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.progress.display import say, say_lines
 from shoal.cli.apps.progress.display_text import plain_text
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
@@ -30,7 +30,7 @@ async def logs(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments, arguments.app)
     log = _Log(client, app, arguments.branch, lambda line: print(plain_text(line), flush=True))
     status = await (log.follow() if arguments.follow else log.read(follow=False))
-    say(_outcome(status))
+    say_lines(_outcome(status))
     return 0
 
 
@@ -89,7 +89,7 @@ def report(status: BranchStatus) -> int:
     if status.state not in LIVE:
         for risk in status.risks:
             say(risk.warning)
-        say(f"shoal: {_outcome(status)}")
+        say_lines(f"shoal: {_outcome(status)}")
         return 1
     print(printable(f"{status.app} runs {commit_text(status.commit)}"))
     for url in status.urls:

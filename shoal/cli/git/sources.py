@@ -5,7 +5,7 @@ import os
 from functools import partial
 
 from shoal.cli.apps.app_selection import app_name
-from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.progress.display import say_lines
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.git.deploys import await_result, polled_branch, report
@@ -58,7 +58,7 @@ async def add(client: Client, arguments: argparse.Namespace) -> int:
     print_settings(source)
     print(flush=True)
     if source.is_denied and source.deploy_key:
-        say(source.error)
+        say_lines(source.error)
         print(
             f"Nothing is deployed from {printable(source.url)} yet: the server does not accept"
             " the deploy key, or has no such repository.\nAdd the key, then run"

@@ -30,16 +30,25 @@ class Display(Protocol):
 
 
 def say(text: str) -> None:
-    """Print untrusted text on stderr, without control characters.
+    """Print untrusted text as one line on stderr, with its control characters escaped.
+
+    So a file name or a log line within the text cannot start a line of its own. Only line
+    breaks before the text are kept.
 
     If the pipe is closed (`| head`), the text is dropped: a deploy must not stop halfway.
     """
+    line = text.lstrip("\n")
     try:
-        for line in text.split("\n"):
-            print(plain_text(line), file=sys.stderr)
+        print(text.removesuffix(line) + plain_text(line), file=sys.stderr)
     except BrokenPipeError:
         with open(os.devnull, "wb") as sink:
             os.dup2(sink.fileno(), sys.stderr.fileno())
+
+
+def say_lines(text: str) -> None:
+    """Print a message that Shoal has divided into lines, such as a list of refusals."""
+    for line in text.split("\n"):
+        say(line)
 
 
 @contextmanager

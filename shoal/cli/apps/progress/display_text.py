@@ -10,7 +10,8 @@ def plain_text(line: str) -> str:
     if not text.isprintable():
         from rich.text import Text  # slow to import, and most lines do not need it
 
-        text = Text.from_ansi(text).plain.expandtabs()
+        # rich would drop all text before a carriage return, also the prefix of a quoted line.
+        text = Text.from_ansi(text.replace("\r", "\\r")).plain.expandtabs()
     return " " * (len(text) - len(text.lstrip())) + printable(text)
 
 

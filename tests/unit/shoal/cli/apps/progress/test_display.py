@@ -7,7 +7,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
-from shoal.cli.apps.progress.display import open_display
+from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.progress.display_text import plain_text
 from shoal.cli.apps.progress.terminal_display import TerminalDisplay
 from shoal.common.error_text import printable
@@ -53,6 +53,20 @@ def test_details_stay_aligned_beside_a_long_state() -> None:
 
 
 def test_a_line_is_shown_as_the_terminal_library_would_decode_it() -> None:
-    for line in ("  two  words ", "", "[red]語", "a\tb", "10%\r20%", "\x1b[1m bold", "a\x08b"):
+    for line in ("  two  words ", "", "[red]語", "a\tb", "\x1b[1m bold", "a\x08b"):
         text = Text.from_ansi(line.rstrip()).plain.expandtabs()
         assert plain_text(line) == " " * (len(text) - len(text.lstrip())) + printable(text)
+
+
+@pytest.mark.parametrize("separator", ["\n", "\r", "\r\n", "\v", "\x85", "\u2028", "\x1b[1G"])
+def test_text_of_a_container_starts_no_line_and_keeps_its_prefix(capsys, separator) -> None:
+    text = f"loading{separator}Deployed"
+    with open_display("Deploying", "plain") as display:
+        display.note(f"note: {text}")
+        display.output("web", text)
+        display.update(Progress(kind="service", name="web", state="Error", detail=text))
+    say(f"\n  | {text}")
+    lines = capsys.readouterr().err.splitlines()
+    prefixes = ["note: ", "   web | ", " Service web  Error  ", "", "  | "]
+    assert [line.partition("loading")[0] for line in lines] == prefixes
+    assert all(line.isprintable() and line.endswith("Deployed") for line in lines if line)
