@@ -1,5 +1,5 @@
 # One word, one line each. `make setup` once; ./scripts/test is the short tier of tests.
-.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard reference cli-reference site check dist
+.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard reference cli-reference site check wheel dist
 BIN := .venv/bin
 
 setup: ; ./scripts/install --dev
@@ -24,4 +24,5 @@ reference: ; $(BIN)/python -m scripts.reference
 cli-reference: reference
 site: ; $(BIN)/python scripts/docs_site.py
 check: ; ./scripts/test --check
+wheel: ; ./scripts/dist --no-packages
 dist: ; ./scripts/dist

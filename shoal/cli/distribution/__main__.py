@@ -27,20 +27,27 @@ def main() -> None:
     )
     parser.add_argument("--output", type=Path, default=ROOT / "dist", metavar="DIR")
     parser.add_argument("--compression", choices=("xz", "zstd", "none"), default="zstd")
-    parser.add_argument(
+    parts = parser.add_mutually_exclusive_group()
+    parts.add_argument(
+        "--no-packages", action="store_true", help="build only the wheel, which needs no Debian"
+    )
+    parts.add_argument(
         "--wheel",
         type=Path,
         metavar="FILE",
         help="use this wheel instead of building one; the packages are written next to it",
     )
     arguments = parser.parse_args()
-    if not (shutil.which("dpkg-deb") and shutil.which("apt-get")):
+    if arguments.no_packages and arguments.arch:
+        parser.error("--arch chooses packages, so it cannot be combined with --no-packages")
+    architectures = () if arguments.no_packages else arguments.arch or ARCHITECTURES
+    if architectures and not (shutil.which("dpkg-deb") and shutil.which("apt-get")):
         sys.exit("dist: this needs dpkg-deb and apt-get, as on Debian and Ubuntu")
     os.umask(0o022)
     try:
         wheel = arguments.wheel or _build_wheel(arguments.output.resolve())
         print(wheel, flush=True)
-        for architecture in arguments.arch or ARCHITECTURES:
+        for architecture in architectures:
             print(build_package(wheel, architecture, arguments.compression), flush=True)
     except LockError as error:
         sys.exit(f"dist: {error}")

@@ -64,6 +64,8 @@ _TEMPLATES = {
     "needrestart": "/etc/needrestart/restart.d/shoal.service",
     "copyright": f"{_DOCS}/copyright",
 }
+_LEVELS = {"zstd": 3, "xz": 6, "none": 0}
+"""Debian's compression levels. Ubuntu's default for zstd is 19, which takes minutes."""
 
 
 def build_package(wheel: Path, architecture: str, compression: str) -> Path:
@@ -96,7 +98,8 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
         _place(tree, "/DEBIAN/md5sums").write_text(_checksums(tree))
         subprocess.check_call(["chmod", "-R", "u=rwX,go=rX,a-s", tree])
         # The control file is then in a gzip archive, which Python can read without dpkg.
-        flags = ("--root-owner-group", "--no-uniform-compression", f"-Z{compression}")
+        flags = ["--root-owner-group", "--no-uniform-compression"]
+        flags += [f"-Z{compression}", f"-z{_LEVELS[compression]}"]
         subprocess.check_output(["dpkg-deb", *flags, "--build", tree, package])
     return package
 
