@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from manager.ingress.certificates.inventory import digest
+from manager.ingress.certificates.names import directory_of
 from manager.ingress.dns.zones import managed_names
 from manager.ingress.front_proxies import proxy_status
 from manager.ingress.routing_table import routing_table
@@ -22,6 +24,7 @@ from manager.state.view import (
 )
 from shoal.model.capabilities import Capability
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import RefusedEmail
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import AUTO, IMAGE, OFFICIAL_IMAGE
@@ -61,6 +64,7 @@ def ingress_status(view: View) -> IngressStatus:
             message = "; ".join(filter(None, (message, _LEAVING)))
         hosts.append(_host(view, node, state, message))
     table = routing_table(view)
+    refused = view.keyed(RefusedEmail, digest(directory_of(spec)))
     return IngressStatus(
         on=True,
         configured=True,
@@ -74,6 +78,7 @@ def ingress_status(view: View) -> IngressStatus:
         image=container.image if container else "",
         pinned_image=OFFICIAL_IMAGE if spec.traefik in (AUTO, IMAGE) else "",
         proxies=proxy_status(view),
+        is_email_refused=refused is not None and refused.email == spec.email,
     )
 
 

@@ -81,6 +81,7 @@ from shoal.model.ingress.certificates import (
     CertificateOrder,
     CertificateRenewal,
     IngressCA,
+    RefusedEmail,
 )
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
@@ -300,6 +301,7 @@ KINDS = (
     Kind(CertificateOrder, Owner.CLUSTER, Lifetime.CUSTOM),  # <domain>
     Kind(CertificateRenewal, Owner.CLUSTER, Lifetime.CUSTOM),  # acme/<digest of its names>
     Kind(AcmeAccount, Owner.CLUSTER, Lifetime.CUSTOM),  # <digest of the directory's URL>
+    Kind(RefusedEmail, Owner.CLUSTER, Lifetime.CUSTOM),  # <digest of the directory's URL>
     Kind(ClusterPlugin, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(IngressCA, Owner.CLUSTER, Lifetime.CUSTOM),  # root
     Kind(FloatingIP, Owner.CLUSTER, Lifetime.CUSTOM),  # settings

@@ -17,7 +17,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shoal.model.formats.image_reference import Reference
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN, Reference
 
 _UNAUTHORIZED, _FORBIDDEN, _NOT_FOUND, _RATE_LIMIT, _SERVER_ERROR = 401, 403, 404, 429, 500
 _TIMEOUT, _NOT_IMPLEMENTED = 408, 501
@@ -88,7 +88,7 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
     if error.is_login_wrong:
         return _wrong_login(reference, helper, error)
     if error.status == _RATE_LIMIT:
-        return rate_limited(reference.domain, error)
+        return rate_limited(reference.domain, error, _pull_limit_advice(reference.domain))
     if error.status in (_UNAUTHORIZED, _FORBIDDEN) or error.code == "NAME_UNKNOWN":
         reason = error.text if error.has_own_reason else _DENIED
         return NotFound(
@@ -177,12 +177,22 @@ def login_error(domain: str, error: RegistryError) -> ClusterError:
     return Internal(f"login attempt to https://{domain}/v2/ failed: {error.text}")
 
 
-def rate_limited(domain: str, error: RegistryError) -> ResourceExhausted:
+def _pull_limit_advice(domain: str) -> str:
+    login, mirror = f"docker login {domain}", ""
+    if domain == DEFAULT_DOMAIN:
+        login, mirror = "docker login", ", or have an admin set registry_mirrors in host.toml"
+    return (
+        f". Pulls without a login share the limit of their IP address: run `{login}` and repeat"
+        f" your command. If you are logged in, try again later{mirror}"
+    )
+
+
+def rate_limited(domain: str, error: RegistryError, advice: str = "") -> ResourceExhausted:
     """Return the error for a rate limit."""
     when = ""
     if error.retry_after is not None:
         when = f" (retry in {error.retry_after:.0f} s)"
-    message = f"registry {domain} limits requests{when}: {error.text}"
+    message = f"registry {domain} limits requests{when}: {error.text}{advice}"
     return ResourceExhausted(message).with_code(ErrorCode.UNREACHABLE)
 
 

@@ -7,9 +7,11 @@ from manager.access.app_views import visible_ingress
 from manager.api.backend import Backend
 from manager.ingress.floating_ip.reports import await_release
 from manager.ingress.status import ingress_status
+from manager.operations.ingress.settings import traefik_login
 from manager.state.view import floating_ip_of
 from shoal.common.deploy_checks.dns_advice import advice_for_new_domain
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.ingress.api import IngressRequest
@@ -25,6 +27,8 @@ class IngressHandlers:
     async def status(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read_status(call)).memory
         status = visible_ingress(view, ingress_status(view))
+        if caller_is_limited():  # their client would try to replace the email, and be refused
+            status = replace(status, is_email_refused=False)
         return call.json(replace(status, advice=advice_for_new_domain(status)))
 
     @handles(shoal_routes.INGRESS_ENABLE)
@@ -34,7 +38,10 @@ class IngressHandlers:
         if call.flag("keep"):
             spec = ingress_status((await self._backend.read(call)).memory).spec
         await self._backend.operations.ingress.turn_on(
-            spec, trusted_proxies=request.trusted_proxies, proxy_protocol=request.proxy_protocol
+            spec,
+            traefik_login(spec, request.credentials),
+            trusted_proxies=request.trusted_proxies,
+            proxy_protocol=request.proxy_protocol,
         )
         return await self.status(call)
 

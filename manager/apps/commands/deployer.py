@@ -142,6 +142,7 @@ class Deployer:
             sources=dict.fromkeys(intent.app.services, source),
             previous_origin=self._origin(app),
             binds=binds,
+            ingress_login=self._operations.ingress.needed_login(request.credentials),
         )
         intent = with_reseeded_services(self._memory, intent)
         specs = [service.spec for service in intent.app.services.values()]

@@ -70,6 +70,7 @@ async def domain_change(
         change=change,
         removed=removed,
         ingress_email=request.email if added else None,
+        ingress_login=operations.ingress.needed_login(request.credentials),
     )
     return DomainEdit(intent, added[0].service if added else "")
 

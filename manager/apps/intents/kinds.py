@@ -46,6 +46,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         confirmed: the risky changes that the user has accepted, by ID or message.
         request_id: the same for each repetition of one request; empty if there is none.
         ingress_email: if not None, the rollout turns the ingress on for a first domain.
+        ingress_login: the admin's registry login with which the rollout starts Traefik.
         is_from_git: a source's job asks for it, and no user is watching.
         skip_data_check: an image that does not suit a database's files is only a warning.
         backup: whether the app's volumes are backed up before an image changes.
@@ -57,6 +58,7 @@ class _Request(Struct, frozen=True, kw_only=True):
     canary: CanaryOptions = CanaryOptions()
     request_id: str = ""
     ingress_email: str | None = None
+    ingress_login: str = ""
     is_from_git: bool = False
     skip_data_check: bool = False
     backup: BackupRule = BackupRule.NONE

@@ -11,6 +11,7 @@ from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.gate import CanaryGate
 from manager.apps.rollout.data_stage import DataStage
+from manager.apps.rollout.logins import INGRESS, open_logins
 from manager.apps.rollout.record_writer import RecordWriter
 from manager.apps.rollout.reporting.data_results import with_way_back
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, REST_SECONDS
@@ -192,26 +193,29 @@ class Driver:
         return check
 
     async def _enable_ingress(self, shell: Shell) -> None:
-        """Turn the ingress on for the cluster's first domain."""
-        email, before = (self._writer.stored() or self._rollout).ingress_email, shell.states
+        """Turn the ingress on for the cluster's first domain, or retry it with a new login."""
+        stored = self._writer.stored() or self._rollout
+        email, before = stored.ingress_email, shell.states
         steps = (
             step for step in shell.rollout.steps.values() if step.action is not Action.REMOVE
         )
         if email is None or not any(DOMAIN_LABEL in step.spec.labels for step in steps):
             return
-        if before.timers.enabled_ingress or not self._memory.all_keyed(IngressSettings):
-            try:  # it takes two writes, which a retry completes
+        login = open_logins(self._operations.sealer, stored).new.get(INGRESS, "")
+        try:
+            if before.timers.enabled_ingress or not self._memory.all_keyed(IngressSettings):
+                # It takes two writes, which a retry completes.
                 shell.states = replace(
                     before, timers=replace(before.timers, enabled_ingress=True)
                 )
-                await self._operations.ingress.turn_on(IngressSpec(email=email))
-            except Unavailable:
-                raise
-            except ClusterError as error:  # the check tries again, and reports this
-                shell.states = replace(
-                    before, timers=replace(before.timers, enabled_ingress=False)
-                )
-                _log.warning("ingress not enabled", app=self._rollout.app, reason=str(error))
+                await self._operations.ingress.turn_on(IngressSpec(email=email), login)
+            else:
+                await self._operations.ingress.retry(login)
+        except Unavailable:
+            raise
+        except ClusterError as error:  # the check tries again, and reports this
+            shell.states = replace(before, timers=replace(before.timers, enabled_ingress=False))
+            _log.warning("ingress not enabled", app=self._rollout.app, reason=str(error))
 
     async def _stop(self, reason: str) -> None:
         result = stopped(self._rollout.app, reason)

@@ -7,6 +7,9 @@ import msgspec
 from manager.store.encryption import Sealer
 from shoal.model.rollouts import AppRollout
 
+INGRESS = "/ingress"
+"""The key of Traefik's login in `Logins.new`. No service has this name."""
+
 _Packed = tuple[dict[str, list[str]], dict[str, list[str]]]
 """The services by header: many share one, and a token may take kilobytes."""
 

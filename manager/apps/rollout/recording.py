@@ -10,7 +10,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
-from manager.apps.rollout.logins import Logins, open_logins, seal_logins
+from manager.apps.rollout.logins import INGRESS, Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import is_exited_server
 from manager.apps.services.service_specs import has_open_replicas
 from manager.ingress.handover import app_routes, orphans_of
@@ -45,7 +45,8 @@ def new_rollout(
     # If nothing is stopped, a user's equal deploy can follow the rollout of a commit.
     starts = target.starts if stopped else not target.amends
     logins = Logins(
-        new={step.spec.name: step.credentials for step in plan.services},
+        new={step.spec.name: step.credentials for step in plan.services}
+        | {INGRESS: intent.ingress_login},
         old={
             s.spec.name: registry_auth_of(sealer, s.before) for s in plan.services if s.before
         },

@@ -9,19 +9,26 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from manager.ingress.certificates.acme_client import AcmeClient, Busy, Refused, acme_client
+from manager.ingress.certificates.acme_client import (
+    AcmeClient,
+    Busy,
+    Problem,
+    Refused,
+    acme_client,
+)
 from manager.ingress.certificates.inventory import digest
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.records import Records
-from manager.state.keyed_changes import insert
+from manager.state.keyed_changes import delete, edit, insert
 from manager.store.encryption import Sealer
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import new_key_pem
 from shoal.model.changes import Change
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.certificates import AcmeAccount
+from shoal.model.ingress.certificates import AcmeAccount, RefusedEmail
 
 ACCOUNT_UNKNOWN = "accountDoesNotExist"
+_EMAIL_REFUSALS = ("invalidContact", "unsupportedContact", "invalidEmail")
 
 
 class Accounts:
@@ -58,11 +65,25 @@ class Accounts:
         try:
             await client.directory()
             if not account.url or account.email != email:
-                await client.register(email)
+                await self._send_email(client, digest(account.directory), email)
                 await self._save(account.directory, url=client.account_url, email=email)
         except Busy as error:
             await self._save(account.directory, retry_after=error.until)
             raise
+
+    async def _send_email(self, client: AcmeClient, key: str, email: str) -> None:
+        """Register with this email address, and store whether the authority has refused it."""
+        memory = self._records.memory
+        try:
+            await client.register(email)
+        except Refused as error:
+            if error.kind not in _EMAIL_REFUSALS:
+                raise
+            now = self._clock.now()
+            await self._records.write(lambda: edit(memory, RefusedEmail, key, now, email=email))
+            advice = "; an admin can give another with `shoal ingress on --email ADDRESS`"
+            raise Refused(Problem(error.kind, error.detail + advice)) from error
+        await self._records.write(lambda: delete(memory, RefusedEmail, key))
 
     def _create(self, directory: str) -> list[Change]:
         identity, now = AcmeAccount.id_for(digest(directory)), self._clock.now()

@@ -129,6 +129,7 @@ class Refused(Exception):
         kind = f" ({problem.kind})" if problem.kind else ""
         super().__init__(f"the authority refused: {problem.detail}{kind}")
         self.kind = problem.kind
+        self.detail = problem.detail
 
 
 class Busy(Unavailable):

@@ -95,6 +95,12 @@ def next_try(order: CertificateOrder | None, spec: IngressSpec) -> datetime:
     return max(times)
 
 
+def has_failed(order: CertificateOrder, spec: IngressSpec, now: datetime) -> bool:
+    """Whether an order's error counts. It does not once an attempt with new settings is due."""
+    is_outdated = order.settings != settings_digest(spec) and next_try(order, spec) <= now
+    return bool(order.error) and not is_outdated
+
+
 def next_placement(order: CertificateOrder) -> datetime:
     """Return when the limit per hour allows a new order for the name."""
     is_limited = len(order.placed) >= ORDERS_PER_HOUR

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.ingress.certificates.inventory import Inventory
-from manager.ingress.certificates.schedule import next_try, renewal_time
+from manager.ingress.certificates.schedule import has_failed, next_try, renewal_time
 from shoal.model.ingress.certificates import (
     Certificate,
     CertificateState,
@@ -49,7 +49,7 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
         row = replace(row, message=prefix + inventory.why_not_ordered(name))
     elif ordered is not None and renewal_time(inventory, ordered, now) <= now:
         order = inventory.orders.get(ordered)
-        if order is not None and order.error:
+        if order is not None and has_failed(order, inventory.spec, now):
             at = max(now, next_try(order, inventory.spec))
             row = replace(row, state=CertificateState.FAILING, message=order.error, retry_at=at)
         elif is_stand_in:

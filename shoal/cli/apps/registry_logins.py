@@ -1,13 +1,17 @@
-"""Finds the registry credentials that a deploy or rollback sends to the cluster."""
+"""Finds the registry credentials that a command sends to the cluster."""
 
 import contextlib
 import os
 from collections.abc import Callable, Iterable
 
+from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
+from shoal.model.api.routes.shoal_routes import INGRESS_STATUS
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
+from shoal.model.ingress.api import IngressSpec, IngressStatus
+from shoal.model.ingress.traefik_source import may_pull, traefik_image
 
 
 async def credentials_for(
@@ -26,3 +30,21 @@ async def credentials_for(
         except ClusterError as error:  # public images need none
             warn(f"Continuing without credentials for {registry}: {error}")
     return found
+
+
+async def credentials_for_traefik(
+    spec: IngressSpec, warn: Callable[[str], None]
+) -> dict[str, RegistryAuth]:
+    """Return the user's credentials for the registry of Traefik's image, if nodes pull one."""
+    images = [traefik_image(spec.traefik)] if may_pull(spec.traefik) else []
+    return await credentials_for(images, warn)
+
+
+async def credentials_for_domain(
+    client: Client, warn: Callable[[str], None]
+) -> dict[str, RegistryAuth]:
+    """Return the credentials for Traefik's image, only if a new domain would start Traefik."""
+    if not DockerConfig.load(os.environ).may_have_logins:
+        return {}
+    status = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    return await credentials_for_traefik(status.spec, warn) if status.needs_login else {}

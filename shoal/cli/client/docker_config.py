@@ -70,6 +70,10 @@ class DockerConfig:
     def load(cls, environment: Mapping[str, str]) -> Self:
         return cls(Path(environment.get("DOCKER_CONFIG") or Path.home() / ".docker"))
 
+    @property
+    def may_have_logins(self) -> bool:
+        return bool(self._file.auths or self._file.creds_store or self._file.cred_helpers)
+
     def context(self, name: str) -> Context:
         contexts = self.directory / "contexts"
         key = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()

@@ -5,6 +5,7 @@ import argparse
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.registry_logins import credentials_for_domain
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
@@ -64,6 +65,7 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
         add=tuple(arguments.domains),
         service=service,
         email=arguments.email,
+        credentials=await credentials_for_domain(client, say),
         timeout=arguments.timeout,
         canary=arguments.canary,
     )

@@ -1,6 +1,7 @@
 """`shoal dashboard --domain`: serves the dashboard on a domain of its own."""
 
 from shoal.cli.apps.progress.display import open_display, say
+from shoal.cli.apps.registry_logins import credentials_for_domain
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
@@ -12,7 +13,8 @@ from shoal.model.api.routes.shoal_routes import DASHBOARD_DOMAIN_REMOVE, DASHBOA
 
 async def set_domain(client: Client, domain: str, email: str) -> None:
     """Set the domain, and wait for the ingress and the certificate."""
-    request = DashboardDomainRequest(domain=domain, email=email)
+    logins = await credentials_for_domain(client, say)
+    request = DashboardDomainRequest(domain=domain, email=email, credentials=logins)
     found = await client.call("PUT", DASHBOARD_DOMAIN_SET.path(), DomainList, body=request)
     (row,), cluster = found.domains, RemoteCluster(client)
     title = f"Serving the dashboard at {row.url}"

@@ -4,6 +4,8 @@ import argparse
 
 import msgspec
 
+from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.registry_logins import credentials_for_traefik
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
@@ -87,6 +89,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         await floating_ip.set_floating_ip(client, "")
     cluster = RemoteCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
+    spec = msgspec.structs.replace(spec, credentials=await credentials_for_traefik(spec, say))
     hint = RUN_AGAIN if address else cluster.follower.hint
     with on_interrupt(hint), reminding("Still waiting for Traefik to start"):
         status = await switch_on(cluster, spec)

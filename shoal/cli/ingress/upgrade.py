@@ -3,6 +3,8 @@
 import argparse
 from typing import Any
 
+from shoal.cli.apps.progress.display import say
+from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
@@ -10,6 +12,7 @@ from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.model.api.routes.docker_routes import SERVICE_INSPECT, SERVICE_UPDATE
 from shoal.model.api.routes.shoal_routes import INGRESS_STATUS
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.registry_auth import encode_auth
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.traefik_source import AUTO, IMAGE, PROXY_SERVICE
 
@@ -60,10 +63,14 @@ def _check_upgradable(status: IngressStatus, manager: str) -> None:
 
 
 async def _set_image(client: Client, image: str) -> None:
+    login = next(iter((await credentials_for([image], say)).values()), None)
+    headers = {"X-Registry-Auth": encode_auth(login)} if login else {}
     service = await client.get(SERVICE_INSPECT.path(id=PROXY_SERVICE), dict[str, Any])
     service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = image
     path, version = SERVICE_UPDATE.path(id=service["ID"]), str(service["Version"]["Index"])
-    await client.send("POST", path, body=service["Spec"], query={"version": version})
+    await client.send(
+        "POST", path, body=service["Spec"], query={"version": version}, headers=headers
+    )
 
 
 def _nodes(status: IngressStatus, state: str) -> set[str]:

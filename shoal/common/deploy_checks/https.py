@@ -46,9 +46,9 @@ async def ensure_ingress(
     if status.on:
         if status.has_mesh or status.floating_ip:  # no Docker command shows these addresses
             await _advise_on_dns(cluster, status, domains, display)
-        if email and not status.spec.email:
-            return await switch_on(cluster, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
+            if not status.spec.email or status.is_email_refused:
+                return await switch_on(cluster, replace(status.spec, email=email))
             display.note(
                 "The ingress keeps its email. Change it:"
                 f" shoal ingress on --email {shlex.quote(email)}"

@@ -4,9 +4,12 @@
 `?keep=1`, the stored settings), and `DELETE` turns it off.
 """
 
+from collections.abc import Mapping
+
 import msgspec
 
 from shoal.model.formats.json_names import docker_name
+from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ingress.traefik_source import AUTO
 
 
@@ -34,10 +37,14 @@ class IngressSpec(
 
 
 class IngressRequest(IngressSpec, frozen=True, kw_only=True):
-    """The settings, and the IP ranges of `FrontProxies`. A list that is left out is kept."""
+    """The settings, and the IP ranges of `FrontProxies`. A list that is left out is kept.
+
+    `credentials`: logins by registry. The one for Traefik's image replaces the stored one.
+    """
 
     trusted_proxies: tuple[str, ...] | None = None
     proxy_protocol: tuple[str, ...] | None = None
+    credentials: Mapping[str, RegistryAuth] = msgspec.field(default_factory=dict)
 
     @property
     def spec(self) -> IngressSpec:
@@ -101,6 +108,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
         pinned_image: the image that this manager's version pins; empty if the settings name
             another source.
         advice: which DNS records a new domain needs.
+        is_email_refused: the CA has refused `spec.email`; only admins are told.
     """
 
     on: bool
@@ -117,3 +125,10 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     # COMPAT(peer 0.3): None from a manager before 0.4.
     proxies: ProxyStatus | None = None
     advice: str = ""
+    is_email_refused: bool = False
+
+    @property
+    def needs_login(self) -> bool:
+        """Whether a new domain would start Traefik: for the first time, or after it failed."""
+        states = {host.state for host in self.hosts}
+        return not self.configured or ("failed" in states and "running" not in states)

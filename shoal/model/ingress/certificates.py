@@ -109,6 +109,14 @@ class AcmeAccount(KeyedObject, frozen=True, kw_only=True, gc=False):
     retry_after: datetime = EPOCH
 
 
+class RefusedEmail(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The last email address that an authority has refused, keyed like its `AcmeAccount`."""
+
+    table = "acme-refused-email"
+
+    email: str
+
+
 class IngressCA(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The cluster's own CA for the ingress; there is at most one."""
 

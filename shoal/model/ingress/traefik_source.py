@@ -27,6 +27,11 @@ def is_proxy(service: str, container: ContainerSpec | None) -> bool:
     )
 
 
+def may_pull(source: str) -> bool:
+    """Whether nodes may pull an image for a `--traefik` value."""
+    return source == AUTO or source.partition(":")[0] == IMAGE
+
+
 def traefik_image(source: str) -> str:
     """Return the image for a `--traefik` value; InvalidArgument if it is invalid."""
     if source in (AUTO, IMAGE, HOST, PYPI) or source.startswith("/"):

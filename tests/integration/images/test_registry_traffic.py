@@ -188,5 +188,7 @@ async def test_long_rate_limit_fails_with_a_clear_error(
     with pytest.raises(ResourceExhausted) as refused:
         await store.pull(f"{host}/x:1")
     assert str(refused.value) == (
-        f"registry {host} limits requests (retry in 3600 s): toomanyrequests: slow down"
+        f"registry {host} limits requests (retry in 3600 s): toomanyrequests: slow down. Pulls"
+        f" without a login share the limit of their IP address: run `docker login {host}` and"
+        " repeat your command. If you are logged in, try again later"
     )

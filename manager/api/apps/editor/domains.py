@@ -59,9 +59,11 @@ class DomainHandlers:
         status = ingress_status(self._view)
         if status.configured and not status.on:
             raise FailedPrecondition("the ingress was turned off: run `shoal ingress on` first")
-        if not status.on or request.email not in ("", status.spec.email):
+        ingress = self._backend.operations.ingress
+        login = ingress.needed_login(request.credentials)
+        if not status.on or login or request.email not in ("", status.spec.email):
             spec = replace(status.spec, email=request.email or status.spec.email)
-            await self._backend.operations.ingress.turn_on(spec)
+            await ingress.turn_on(spec, login)
         await access.settings.change(lambda settings: replace(settings, dashboard=True))
         await access.domain.set(request.domain)
         return await self._checked(call, listing.domains_of_dashboard(self._view))

@@ -39,6 +39,7 @@ from shoal.cli.apps.deploy.request import (
     deploy_request,
     last_exposed_ports,
     services_to_deploy,
+    with_traefik_login,
 )
 from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
 from shoal.cli.apps.dry_run import report_plan
@@ -323,6 +324,7 @@ async def _build_and_apply(
         images = {service: image.name for service, image in built.items()}
         request = replace(request, document=project.document, images=images, unbuilt=())
         request = replace(request, binds=await files.upload())
+        request = await with_traefik_login(rollout.client, request, display.note)
         return await rollout.run(request, display, names, options.email)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from shoal.cli.apps.deploy.options import DeployOptions
-from shoal.cli.apps.registry_logins import credentials_for
+from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
 from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import has_release, require_release
 from shoal.cli.compose import implied_project
@@ -16,6 +16,7 @@ from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
 from shoal.model.validate.limits import BODY_LIMIT
@@ -74,6 +75,7 @@ def check_size(request: DeployRequest) -> None:
     largest = [
         f"{name} ({sizes[name] / _MIB:.1f} MiB)"
         for name in sorted(sizes, key=sizes.__getitem__, reverse=True)
+        if sizes[name] >= max(sizes.values()) / 100
     ]
     raise InvalidArgument(
         f"the project is too large: with its files in base64 it takes {size / _MIB:.1f} MiB,"
@@ -92,7 +94,17 @@ def _file_sizes(request: DeployRequest) -> dict[str, int]:
                 paths = [path for path in request.files if f"{path}/".startswith(f"{top}/")]
                 sizes[f"{section}.{key}"] = sum(sizes.pop(path, 0) for path in paths)
     sizes["the Compose files"] = len(msgspec.json.encode(request.document))
-    return {name: size for name, size in sizes.items() if size}
+    return sizes
+
+
+async def with_traefik_login(
+    client: Client, request: DeployRequest, warn: Callable[[str], None]
+) -> DeployRequest:
+    """Add the login for Traefik's image, if the project has a domain that would start it."""
+    if not any(WIRE_DOMAIN_KEY in service for service in request.document["services"].values()):
+        return request
+    logins = await credentials_for_domain(client, warn)
+    return msgspec.structs.replace(request, credentials={**logins, **request.credentials})
 
 
 async def check_file_support(

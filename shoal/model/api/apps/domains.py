@@ -9,10 +9,14 @@ DELETE /shoal/v1/dashboard/domain
 An admin's first domain turns the ingress on.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
+
+from msgspec import field
 
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.formats.json_names import FullJSON
+from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ingress.certificates import CertificateStatus
 
 
@@ -85,6 +89,7 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
         add: each `DOMAIN[/PATH][:CONTAINER_PORT]`, or a URL.
         service: gets the added domains; if empty, the app's web service.
         email: turns on Let's Encrypt and accepts its terms; for admins.
+        credentials: an admin's logins by registry, for the pull of Traefik.
         timeout, confirmed: as in `DeployRequest`.
     """
 
@@ -96,10 +101,12 @@ class DomainChange(FullJSON, frozen=True, kw_only=True):
     confirmed: tuple[str, ...] | None = None
     canary: CanaryOptions = CanaryOptions()
     request_id: str = ""
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
 
 
 class DashboardDomainRequest(FullJSON, frozen=True, kw_only=True):
-    """The domain to serve the dashboard on; `email` is as in `DomainChange`."""
+    """The domain to serve the dashboard on; the other fields are as in `DomainChange`."""
 
     domain: str = ""
     email: str = ""
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)

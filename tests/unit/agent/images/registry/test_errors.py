@@ -101,3 +101,9 @@ def test_token_service_reason_is_shown(status: int, wrong: bool, body: bytes) ->
         login_error("r.example", cause),
     ):
         assert "the token has expired" in str(error)
+
+
+def test_pull_limit_of_docker_hub_names_login_and_mirror() -> None:
+    message = str(pull_error(parse_reference("traefik:v3"), refused(429, "TOOMANYREQUESTS")))
+    assert "run `docker login` and" in message
+    assert "registry_mirrors" in message

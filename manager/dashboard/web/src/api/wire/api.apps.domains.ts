@@ -9,12 +9,20 @@ export interface DomainChange {
   Confirmed: string[] | null;
   Canary: CanaryOptions;
   RequestID: string;
+  Credentials: Record<string, RegistryAuth>;
 }
 
 export interface CanaryOptions {
   Skip?: boolean;
   Share?: number | null;
   Preview?: boolean;
+}
+
+export interface RegistryAuth {
+  username?: string;
+  password?: string;
+  identitytoken?: string;
+  registrytoken?: string;
 }
 
 export interface DomainList {

@@ -14,6 +14,7 @@ export interface IngressStatus {
   PinnedImage: string;
   Proxies: ProxyStatus | null;
   Advice: string;
+  IsEmailRefused: boolean;
 }
 
 export interface IngressSpec {
