@@ -44,6 +44,8 @@ NO_DECISIONS = {
     "it masks or escapes a message": (
         "agent/build/builder/sources/http_sources.py:http_get",
         "manager/access/app_images.py:_check_registry",
+        "shoal/cli/apps/progress/display.py:say",
+        "shoal/cli/apps/progress/display_text.py:plain_text",
         "shoal/common/error_text.py",
         "shoal/common/masked_text.py",
     ),

@@ -183,7 +183,8 @@ def _pull_limit_advice(domain: str) -> str:
         login, mirror = "docker login", ", or have an admin set registry_mirrors in host.toml"
     return (
         f". Pulls without a login share the limit of their IP address: run `{login}` and repeat"
-        f" your command. If you are logged in, try again later{mirror}"
+        " your command, or for an app from git, run `shoal git login`. If you are logged in,"
+        f" try again later{mirror}"
     )
 
 

@@ -5,6 +5,7 @@ import pytest
 from shoal.model.defaults import is_job, is_periodic
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.project_files import project_of
 
 SHARING = """
 services:
@@ -66,3 +67,11 @@ async def test_top_level_job_is_scheduled_once_it_is_a_service(app: SettingsApp)
 """
     assert (await app.deploy(web + service)).succeeded
     assert is_periodic(app.cluster.service("report").spec)
+
+
+def test_jobs_of_an_included_file_reach_the_manager_that_refuses_them(tmp_path):
+    files = {
+        "compose.yaml": '{include: [more.yaml], services: {web: {image: "web:1"}}}',
+        "more.yaml": 'jobs: {report: {image: "web:1"}}',
+    }
+    assert list(project_of(tmp_path, files).document["jobs"]) == ["report"]
