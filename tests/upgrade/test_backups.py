@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.model.releases import series
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
@@ -39,13 +40,16 @@ def in_volume(cluster: Cluster, host: str, script: str) -> str:
     return cluster.docker(host, *run, "-c", script)
 
 
-def check_restored(cluster: Cluster, host: str) -> None:
+def check_restored(cluster: Cluster, host: str, release: Version) -> None:
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {TODAY.number}"
     (task,) = eventually(lambda: cluster.containers_on(host, "web"), bool)
     assert cluster.docker(host, "exec", task, "cat", "/run/secrets/key") == "sealed"
     assert in_volume(cluster, host, "cat /data/row") == "kept"
-    assert ".dockerenv" not in cluster.docker(host, "exec", task, "ls", "-a", "/")
-    assert ".dockerenv" not in in_volume(cluster, host, "ls -a /")
+    had_dockerenv = series(release.number) >= (0, 6)
+    assert (
+        ".dockerenv" in cluster.docker(host, "exec", task, "ls", "-a", "/")
+    ) == had_dockerenv
+    assert (".dockerenv" in in_volume(cluster, host, "ls -a /")) == had_dockerenv
 
 
 @since_second
@@ -59,11 +63,11 @@ def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> 
     said = user.shoal("backup", "verify", "cluster.backup", host="w1")
     assert f"Shoal {release.number}" in said
     user.shoal("volume", "restore", "data", "volume.backup", host="w1")
-    check_restored(cluster, "w1")
+    check_restored(cluster, "w1", release)
 
 
 @pytest.mark.parametrize("release", ["first"], indirect=True)
-def test_copy_of_the_first_release_s_state_is_restored(user) -> None:
+def test_copy_of_the_first_release_s_state_is_restored(user, release) -> None:
     """0.1 has no `shoal backup`, so its backup is a copy of a stopped manager's files."""
     cluster = user.cluster
     state = cluster.etcd_directory("m1").parent
@@ -82,4 +86,4 @@ def test_copy_of_the_first_release_s_state_is_restored(user) -> None:
     # The agent has seen later state, as after a return to a snapshot.
     await_problem(cluster, "--force-new-cluster")
     user.shoal("cluster", "recover", "--force-new-cluster", "--yes")
-    check_restored(cluster, "m1")
+    check_restored(cluster, "m1", release)
