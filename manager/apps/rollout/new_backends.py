@@ -14,13 +14,15 @@ from shoal.model.apps.listening_ports import Listening, ListeningPorts
 from shoal.model.changes import Change
 from shoal.model.defaults import endpoint_of, image_of, is_job, protocol_of
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
+from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
 
 
 def adding_backends(view: View, target: Target, plan: DeployPlan) -> tuple[Change, ...]:
     """Return the change that enters the plan's new services. A first deploy has none."""
     app = plan.version.app
-    new = [s.spec for s in plan.services if s.action is Action.CREATE and not is_job(s.spec)]
+    created = (step.spec for step in plan.services if step.action is Action.CREATE)
+    new = [spec for spec in created if not (is_job(spec) or network_owner(spec))]
     if not new or not view.services_of_app(app):
         return ()
     names = (*target.removed, *(target.deploy.orphans if target.deploy else ()))

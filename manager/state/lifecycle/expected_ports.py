@@ -13,12 +13,12 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.listening_ports import LISTEN_SECONDS, Listening, ListeningPorts
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import RoutedPorts
+from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, is_on_host_network, update_rule
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
-from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateState
 
@@ -41,7 +41,6 @@ def is_ready_at_start(spec: ServiceSpec) -> bool:
         or is_temporary(spec.labels)
         or is_candidate(spec.labels)
         or is_on_host_network(spec.task_template)
-        or network_owner(spec)
     )
 
 
@@ -82,11 +81,12 @@ def _may_wait(view: View, task: Task) -> bool:
 
 
 def _predecessors(view: View, task: Task) -> Iterator[Task]:
-    """Yield the running tasks that this one replaces, or joins after a change of the spec."""
-    may_have_some = task.spec_version > 1 or task.replaces is not None
+    """Yield the service's tasks that were running before this one was created, and still do."""
+    is_autoscaled = active_scale_settings(task.service_spec) is not None
+    may_have_some = task.spec_version > 1 or task.replaces is not None or is_autoscaled
     for other in view.tasks_of_service(task.service_id) if may_have_some else ():
         is_earlier = other.spec_version < task.spec_version or other.id == task.replaces
-        if is_earlier and _runs(view, other):
+        if (is_earlier or other.reported_at < task.created_at) and _runs(view, other):
             yield other
 
 
@@ -97,7 +97,7 @@ def _runs(view: View, task: Task) -> bool:
 def _takes_over(view: View, service: Service, task: Task) -> bool:
     """Whether old tasks serve meanwhile, or a stop-first update holds the connections.
 
-    A task that has neither, as after a crash or in a stop-first rollback, does not wait.
+    So the only replica does not wait after a crash, or in a stop-first rollback.
     """
     status = service.update_status
     is_updating = status is not None and status.state is UpdateState.UPDATING

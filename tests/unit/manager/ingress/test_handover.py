@@ -15,6 +15,8 @@ from manager.ingress.handover import holds_route
 from manager.ingress.handover_records import end_handovers
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_tasks
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.assignment import Assignments
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
@@ -22,7 +24,7 @@ from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.states import TaskState
 from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
-from tests.unit.manager.apps.canary_cluster import turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, turn_on_ingress, with_canaries
 
 NO_CANARY = CanaryOptions(skip=True)
 A, B, API = "a.test", "b.test", "a.test/api"
@@ -319,3 +321,42 @@ async def test_ordinary_changes_store_no_handover(visitors: Visitors) -> None:
     assert (visitors.seen, stored) == ({A: ["web", "404"]}, [])
     tasks = shop.memory.tasks_of_service(shop.service("web").id)
     assert sum(task.status.state is TaskState.RUNNING for task in tasks) == 1
+
+
+@visited
+async def test_renamed_service_keeps_its_redirect_until_it_is_removed(
+    visitors: Visitors,
+) -> None:
+    redirected = {"x-shoal-redirect-from": f"www.{A}"}
+    await visitors.begin({"web": site(**redirected)})
+    assert await visitors.deploy({"site": site("slow", **redirected)}, remove_orphans=True)
+    assert visitors.seen == {A: ["web", "site"]}
+    assert visitors.shop.memory.service_named(f"{APP}_web") is None
+
+
+@visited
+async def test_deployer_takes_no_route_by_leaving_out_a_privileged_service(
+    visitors: Visitors,
+) -> None:
+    admin = labelled("one", f"Host(`{A}`)", routers_main_tls="true") | {
+        "cap_add": ["SYS_ADMIN"]
+    }
+    await visitors.begin({"admin": admin, "web": site()})
+    with acting_as(Caller(kind=CallerKind.PERSON, name="dana", role="deployer")):
+        assert await visitors.deploy({"web": site()})
+    assert visitors.seen == {A: ["admin"]}
+    assert await visitors.deploy({"web": site()})
+    assert visitors.seen == {A: ["admin", "web"]}
+
+
+@with_canaries
+async def test_domain_moves_only_when_a_preview_is_promoted(cluster: CanaryCluster) -> None:
+    shop, visitors = cluster.shop, Visitors(cluster.shop)
+    await asyncio.sleep(5)
+    await visitors.begin({"web": site(), "other": site(domain=B)})
+    document = project(site=site(), other=site("two", B))
+    assert (await shop.deploy(document, canary=CanaryOptions(preview=True))).is_held
+    await asyncio.sleep(30)
+    assert visitors.seen == {A: ["web"]}
+    assert (await cluster.decide("promote")).succeeded
+    assert visitors.seen == {A: ["web", "site"]}

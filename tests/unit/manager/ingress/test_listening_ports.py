@@ -199,3 +199,27 @@ async def test_published_port_reaches_each_task_on_its_own_port(backends: Backen
     assert targets() == {8000: [8080, 8080]}
     await rolling_back
     assert targets() == {8000: [80, 80]}
+
+
+@with_backends
+async def test_further_and_restarted_replicas_wait_for_the_ports_of_a_running_one(
+    backends: Backends,
+) -> None:
+    shop = backends.shop
+    await shop.deploy(project(api="slow"))
+    document = project(api={"image": "slow", "deploy": {"replicas": 2}})
+    assert await backends.wait_in_deploy("api", document) == waits_for(80)
+    first = min(map(shop.memory.task, shop.running("api")), key=lambda task: task.slot)
+    await shop.report(first, TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)"))
+    await asyncio.sleep(10)
+    assert backends.wait_of("api") == waits_for(80)
+
+
+@with_backends
+async def test_sidecar_that_follows_its_owner_waits_for_the_ports_of_the_old_pair(
+    backends: Backends,
+) -> None:
+    backends.ports, side = [80, 9000], {"image": "slow", "network_mode": "service:web"}
+    await backends.shop.deploy(project(web="one", side=side))
+    found = await backends.wait_in_deploy("side", project(web="two", side=side))
+    assert found == waits_for(80, 9000)
