@@ -1,19 +1,18 @@
 """Tracks which app owns each domain, and rejects services that would conflict. Pure.
 
 The services of one app may share a domain. So may all services that belong to no app. A
-redirected domain is never shared, and no service may use the dashboard's domain.
+redirected domain leads to one URL only, and no service may use the dashboard's domain.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from manager.ingress.handover import (
     app_name,
-    app_routes,
-    orphans_of,
     possible_specs,
     routes_in_effect,
 )
 from manager.ingress.traefik_service import proxy_service
+from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain
 from shoal.model.apps.versions import app_of
@@ -111,12 +110,10 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     before = read(present.spec) if present is not None else NO_ROUTES
     others = [(other, read(other.spec)) for other in view.services() if other is not present]
     owners = host_owners(others)
-    orphans = orphans_of(app_routes(view, app_of(spec.labels)))
-    others = [entry for entry in others if entry[0].spec.name not in orphans]
     refusals = [
         *(problem for problem in routes.problems if problem not in before.problems),
         *taken_hosts(owners, spec, sorted({*routes.hosts} - {*before.hosts})),
-        *_shared_redirects(others, spec, before, routes),
+        *_shared_redirects(view, others, spec, before, routes),
         *reserved_hosts(view, {*routes.hosts} - {*before.hosts}),
     ]
     if refusals:
@@ -124,14 +121,22 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
 
 
 def _shared_redirects(
-    others: Iterable[Routed], spec: ServiceSpec, before: Routes, routes: Routes
+    view: View, others: Iterable[Routed], spec: ServiceSpec, before: Routes, routes: Routes
 ) -> Iterator[str]:
-    """Yield an error message for each domain that a redirect would newly share in the app."""
+    """Yield an error message for each domain that a redirect would newly share in the app.
+
+    A renamed service of `shoal deploy` may have the same redirect as its predecessor.
+    """
+    is_app = is_deployed_app(view, app_of(spec.labels))
     new_hosts = {*routes.hosts} - {*before.hosts}
     new_redirects = routes.redirects.keys() - before.redirects.keys()
     for service, theirs in others:
         if app_of(service.spec.labels) == app_of(spec.labels):
             shared = (new_redirects & {*theirs.hosts}) | (new_hosts & {*theirs.redirects})
+            if is_app:
+                shared -= {
+                    host for host, _ in routes.redirects.items() & theirs.redirects.items()
+                }
             for host in sorted(shared):
                 yield (
                     f"domain {host} belongs to service {service.spec.name}, and a redirected"

@@ -6,6 +6,7 @@ from functools import cache
 from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
+from manager.ingress.handover import holds_route
 from manager.state.kept_networks import aliases_of, described, kept_aliases
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.warnings import warning_notices
@@ -47,11 +48,21 @@ class Removals:
         if not order.stays:
             return False
         need, clients = self._need(kind_of(service.step))
+        if need is Need.NONE and service.service and holds_route(self._view, service.service):
+            need, clients = self._need_of_route()
         if need is Need.UNTIL_REPLACED:
             service.wait_for(f"{self._listed(clients)} to do without it")
         elif need is Need.LASTING:
             self._leave(service, self._listed(clients))
         return need is not Need.NONE
+
+    def _need_of_route(self) -> Needed:
+        """The ingress may keep a route that the dropped service's spec no longer shows."""
+        others = {name: one for name, one in self._services.items() if not one.is_removal}
+        if failed := [name for name, one in others.items() if one.phase is Phase.FAILED]:
+            return Needed(Need.LASTING, tuple(failed))
+        unfinished = tuple(name for name, one in others.items() if not one.is_done)
+        return Needed(Need.UNTIL_REPLACED if unfinished else Need.NONE, unfinished)
 
     def _leave(self, service: ServiceDecider, clients: str) -> None:
         service.skip(f"it stays because the deploy of {clients} has not succeeded", "Kept")

@@ -360,3 +360,14 @@ async def test_domain_moves_only_when_a_preview_is_promoted(cluster: CanaryClust
     assert visitors.seen == {A: ["web"]}
     assert (await cluster.decide("promote")).succeeded
     assert visitors.seen == {A: ["web", "site"]}
+
+
+@visited
+async def test_dropped_service_stays_for_a_route_that_its_spec_has_lost(
+    visitors: Visitors,
+) -> None:
+    web = {"image": "one", "ports": [{"published": 8000, "target": 80}]}
+    await visitors.begin({"web": site(**web)})
+    assert not await visitors.deploy({"web": web, "edge": site("hung")}, timeout=20)
+    assert await visitors.deploy({"edge": site("slow")}, remove_orphans=True)
+    assert visitors.seen == {A: ["web", "edge"]}
