@@ -147,9 +147,10 @@ def _lost_reply(view: View, service: Service, node: Node) -> str:
 
 
 async def probe(target: ProbeTarget) -> Probe:
+    status = 0
     try:
         async with awake_timeout(_ANSWER_SECONDS):
-            outcome, detail = await _ask(target)
+            outcome, detail, status = await _ask(target)
     except ConnectionError as error:
         outcome = ProbeOutcome.UNREACHABLE
         detail = os.strerror(error.errno).lower() if error.errno else "connection closed"
@@ -158,10 +159,12 @@ async def probe(target: ProbeTarget) -> Probe:
         if target.if_silent and isinstance(error, TimeoutError):
             outcome, detail = ProbeOutcome.DOUBTFUL, target.if_silent
     address = target.url or f"{target.port}/tcp"
-    return Probe(address=address, host=target.host, outcome=outcome, detail=detail)
+    return Probe(
+        address=address, host=target.host, outcome=outcome, detail=detail, status=status
+    )
 
 
-async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
+async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str, int]:
     url = URL(target.url.replace("://*.", "://shoal-probe."))
     tls = None
     if url.scheme == "https":  # certificate trust is reported separately
@@ -172,34 +175,36 @@ async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
     )
     try:
         if not target.url:
-            return ProbeOutcome.ANSWERED, ""
+            return ProbeOutcome.ANSWERED, "", 0
         certificate = writer.get_extra_info("ssl_object").getpeercert(True) if tls else b""
         writer.write(
             f"GET {url.raw_path} HTTP/1.1\r\nHost: {url.raw_authority}\r\n"
             "User-Agent: shoal-probe\r\nAccept: */*\r\nConnection: close\r\n\r\n".encode()
         )
-        outcome, detail = await _read_response(reader, url)
+        outcome, detail, status = await _read_response(reader, url)
         if outcome is ProbeOutcome.ANSWERED and _TRAEFIK_CERTIFICATE in certificate:
-            return ProbeOutcome.DOUBTFUL, "no certificate for this name"
-        return outcome, detail
+            return ProbeOutcome.DOUBTFUL, "no certificate for this name", status
+        return outcome, detail, status
     finally:
         writer.transport.abort()
 
 
-async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeOutcome, str]:
+async def _read_response(
+    reader: asyncio.StreamReader, url: URL
+) -> tuple[ProbeOutcome, str, int]:
     head = await reader.readuntil(b"\r\n\r\n")
     line = _STATUS_LINE.match(head)
     if line is None:
-        return ProbeOutcome.UNREACHABLE, "the response is not HTTP"
+        return ProbeOutcome.UNREACHABLE, "the response is not HTTP", 0
     detail, status = line[1].decode(), int(line[2])
     body = await reader.read(64) if status in (404, 503) else b""
     if status in (502, 504) or body == _TRAEFIK_NO_SERVER:
-        return ProbeOutcome.BAD_GATEWAY, detail
+        return ProbeOutcome.BAD_GATEWAY, detail, status
     if status >= 500 or body == _TRAEFIK_NO_ROUTE:
-        return ProbeOutcome.DOUBTFUL, detail
+        return ProbeOutcome.DOUBTFUL, detail, status
     if status in _REDIRECTS and _redirects_to_itself(head, url):
-        return ProbeOutcome.DOUBTFUL, f"{detail}, {_REDIRECT_LOOP}"
-    return ProbeOutcome.ANSWERED, detail
+        return ProbeOutcome.DOUBTFUL, f"{detail}, {_REDIRECT_LOOP}", status
+    return ProbeOutcome.ANSWERED, detail, status
 
 
 def _redirects_to_itself(head: bytes, url: URL) -> bool:

@@ -152,6 +152,7 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
         email: the address for certificates that it was given.
         ingress: progress lines and notes on the ingress, and `answers` those on the probes.
         domains: those that the ingress serves; followers wait for their certificates.
+        bystanders: the failures of services that are not part of the rollout.
         is_done: the rollout's result includes the check.
     """
 
@@ -164,6 +165,7 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     ingress: tuple[Progress | str, ...] = ()
     domains: tuple[str, ...] = ()
     answers: tuple[Progress | str, ...] = ()
+    bystanders: tuple[ServiceFailure, ...] = ()
     # COMPAT(peer 0.3): A leader before 0.4 makes no check.
     is_done: bool = False
 
@@ -255,6 +257,7 @@ class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
         epoch: of the leader that carries it out, and `taken_over_at` since when, if it is
             not the first one.
         checked_since: when the response check began to probe.
+        working_urls: the app's URLs that responded without an error when the rollout began.
     """
 
     table = "rollout-timers"
@@ -266,4 +269,5 @@ class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
     epoch: int = 0
     taken_over_at: datetime = EPOCH
     checked_since: datetime | None = None
+    working_urls: tuple[str, ...] = ()
     enabled_ingress: bool = False

@@ -16,7 +16,7 @@ from manager.api.replicated_volumes import remove_replicated
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.history import history
 from manager.apps.api_views.rollout import rollout_status
-from manager.apps.commands.removal import AppRemover
+from manager.apps.commands.removal import AppRemover, removal_wait
 from manager.apps.history.versions import missing_app
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.automation.review_apps.claims import ending
@@ -224,6 +224,11 @@ class AppHandlers:
     async def plan_removal(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         return call.json(await self._remover(call).plan())
+
+    @handles(shoal_routes.APP_REMOVAL_WAIT)
+    async def removal_wait(self, call: Call) -> web.StreamResponse:
+        operations = await self._backend.read(call)
+        return call.json(removal_wait(operations.memory, call.parts["app"]))
 
     @handles(shoal_routes.APP_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:

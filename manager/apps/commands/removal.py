@@ -15,6 +15,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.settings import read_settings
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.selection import dependencies
+from manager.apps.verdict.waits import wait_for_stop
 from manager.apps.volumes.bind_volumes import known_volumes
 from manager.apps.volumes.volume_removal import (
     AppVolumes,
@@ -25,7 +26,7 @@ from manager.operations.lookup import visible_networks, visible_payloads
 from manager.operations.networks import users_of
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
-from manager.orchestration.tasks.slots import unreachable
+from manager.orchestration.tasks.slots import stopping, unreachable
 from manager.state.capabilities import managers_have
 from manager.state.data_locks import check_no_swap
 from manager.state.keyed_changes import delete
@@ -34,7 +35,7 @@ from manager.state.stop_times import stop_time
 from manager.state.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
-from shoal.model.api.apps.deploys import AppRemoval, DeployEvent
+from shoal.model.api.apps.deploys import AppRemoval, DeployEvent, RemovalWait
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
@@ -43,7 +44,7 @@ from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import NotFound
-from shoal.model.formats.wording import counted
+from shoal.model.formats.wording import counted, first_names
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.services.dockerenv import AppDockerenv
@@ -51,6 +52,7 @@ from shoal.model.services.dockerenv import AppDockerenv
 STOP_SECONDS = 30.0
 """How long the request waits for tasks to stop."""
 _BATCH = 50
+_NAMED = 5
 _log = structlog.get_logger(__name__)
 
 _Shared = Network | Secret | Config
@@ -241,6 +243,15 @@ class AppRemover:
         if present is None or _is_used_outside(self._memory, self._app, payload):
             return Group(()), None
         return Group((Delete(present),), f"app {self._app} removed"), None
+
+
+def removal_wait(view: View, app: str) -> RemovalWait:
+    """Return what keeps the app's tasks from stopping, also after its services are gone."""
+    own = (task for task in view.tasks() if app_of(task.service_spec.labels) == app)
+    tasks = [task for task in own if stopping(task) and not unreachable(view, task)]
+    names = first_names(sorted({short_name(task.service_spec) for task in tasks}), _NAMED)
+    reason, advice = wait_for_stop(view, tasks)
+    return RemovalWait(reason=reason and f"{names}: {reason}", advice=advice)
 
 
 def _not_found(view: View, app: str) -> NotFound:

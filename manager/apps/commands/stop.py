@@ -9,6 +9,7 @@ from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
+from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import unreachable
@@ -25,6 +26,7 @@ from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
 
 _NAMED = 5
+_LOOK_SECONDS = KEEP_ALIVE_SECONDS / 4
 
 
 class Stop:
@@ -46,6 +48,8 @@ class Stop:
         self._services = named_services(self._memory, app, names)
         self._waiting = dict(self._services)
         self._deadlines: dict[str, float] = {}
+        self._stopping_since: dict[str, float] = {}
+        self._said: set[Progress | str] = set()
         self._late: list[str] = []
         self._has_changed = False
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app
@@ -95,9 +99,10 @@ class Stop:
                 self._has_changed = True
             limit = self._timeout or stop_limit(self._memory, service.spec)
             self._deadlines[name] = awake_time() + limit.total_seconds()
+            self._stopping_since[name] = awake_time()
             if not self._has_stopped(name):
                 await send(_progress(service, "Stopping"))
-        seconds = min(KEEP_ALIVE_SECONDS / 2, min(self._deadlines.values()) - awake_time())
+        seconds = min(_LOOK_SECONDS, min(self._deadlines.values()) - awake_time())
         if not await wait_until(
             self._memory, lambda: any(map(self._has_stopped, self._deadlines)), seconds
         ):
@@ -108,8 +113,23 @@ class Stop:
             elif awake_time() >= deadline:
                 self._late.append(short_name(self._services[name].spec))
             else:
+                await self._explain(name, send)
                 continue
             del self._deadlines[name]
+
+    async def _explain(self, name: str, send: Send) -> None:
+        """Say what a service's stop waits for, once that takes a while."""
+        if awake_time() < self._stopping_since[name] + QUIET.total_seconds():
+            return
+        service = self._services[name]
+        wait = wait_for_stop(self._memory, self._memory.tasks_of_service(service.id))
+        for event in (
+            _progress(service, "Stopping", wait.reason),
+            DeployEvent(notice=wait.advice),
+        ):
+            if (news := event.progress or event.notice) and news not in self._said:
+                self._said.add(news)
+                await send(event)
 
     def _decide(self, chosen: Service) -> tuple[Group, bool]:
         service = self._memory.service(chosen.id)
@@ -144,6 +164,10 @@ class Stop:
                 yield f"the one-off task {service.spec.name} keeps running until it ends"
 
 
-def _progress(service: Service, state: str, *, done: bool = False) -> DeployEvent:
+def _progress(
+    service: Service, state: str, detail: str = "", *, done: bool = False
+) -> DeployEvent:
     name = short_name(service.spec)
-    return DeployEvent(progress=Progress(kind="service", name=name, state=state, done=done))
+    return DeployEvent(
+        progress=Progress(kind="service", name=name, state=state, detail=detail, done=done)
+    )

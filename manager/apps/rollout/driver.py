@@ -19,9 +19,10 @@ from manager.apps.rollout.reporting.results import result_of, stopped
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.stored_steps import load, with_states
+from manager.apps.rollout.working_urls import WorkingUrls
 from manager.operations.operations import Operations
 from manager.state.view import View
-from shoal.common.aio.concurrent import first_error
+from shoal.common.aio.concurrent import alongside, first_error
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
@@ -59,13 +60,15 @@ class Driver:
         self._ask_agent = ask_agent
         self._writer = RecordWriter(operations, clock, rollout, is_in_charge)
         self._data = DataStage(self._memory, clock, self._writer, rollout)
+        self._urls = WorkingUrls(operations, rollout)
         self._shell: Shell | None = None
 
     async def run(self) -> None:
         """Return once the rollout has ended, or is no longer this manager's."""
         with acting_as(self._rollout.caller):
             try:
-                await self._drive()
+                async with alongside(self._urls.find()):
+                    await self._drive()
             except ClusterError as error:
                 await self._stop(str(error))
             except Exception:  # noqa: BLE001 - a retry would fail alike, while the client waits
@@ -99,8 +102,11 @@ class Driver:
         self._writer.check_current()
         if not await self._data.advance(lambda: self._load().rollout.steps.values()):
             return REST_SECONDS
-        shell = self._shell = self._shell or self._load()
+        if (shell := self._shell) is None:
+            shell = self._shell = self._load()
+            await self._urls.precede(shell.rollout)
         await shell.advance()
+        shell.states = self._urls.noted_in(shell.states)
         if shell.states.is_done:
             await self._finish(shell)
         elif await self._writer.save(self._with_progress, shell.states.timers):
@@ -146,7 +152,9 @@ class Driver:
             result = result_of(view, stored, self._writer.version())
             result = replace(result, enabled_ingress=shell.states.timers.enabled_ingress)
             stored = (
-                check.applied_to(stored, result) if check else replace(stored, result=result)
+                check.applied_to(view, stored, result)
+                if check
+                else replace(stored, result=result)
             )
             return with_way_back(view, stored, self._clock.now())
 

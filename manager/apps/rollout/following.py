@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 
 from msgspec.structs import replace
@@ -34,7 +34,7 @@ from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.rollout.slow_starts import SlowOutput, not_ready, overdue_failures
 from manager.apps.verdict.policy import FOLLOW
 from manager.apps.verdict.verdict import ServiceVerdict, Waiting
-from manager.apps.verdict.waits import QUIET, wait_for_stop
+from manager.apps.verdict.waits import QUIET, advice_on_silence, wait_for_stop
 from manager.apps.verdict.watcher import Watcher
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.conversion_notices import left_out_notices
@@ -59,7 +59,14 @@ from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult, StoredStep
+from shoal.model.rollouts import (
+    AppRollout,
+    Phase,
+    RolloutCheck,
+    RolloutResult,
+    RolloutTimers,
+    StoredStep,
+)
 
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
@@ -209,6 +216,7 @@ class Follower:
         self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
         starting, now = self._starting(rollout), self._operations.clock.now()
+        self._advise_on_silence(rollout, now)
         looks = {name: self._watcher.look(service, now) for name, service in starting.items()}
         shown = [*data_lines(self._memory, rollout), *self._lines(rollout, looks)]
         await lines.show(shown, self._watcher.new_advice())
@@ -250,6 +258,13 @@ class Follower:
             if service is not None and step.now.phase in (Phase.CANARY, Phase.WATCHING):
                 found[name] = service
         return found
+
+    def _advise_on_silence(self, rollout: AppRollout, now: datetime) -> None:
+        timers = self._memory.keyed(RolloutTimers, self._app)
+        since = timers.checked_since if timers is not None else None
+        if self._check is not None and since is not None and now >= since + QUIET:
+            for name in self._check.silent:
+                self._watcher.advise(advice_on_silence(rollout.services[name].key))
 
     def _left_out_by(self, rollout: AppRollout) -> str:
         """Return a service without a result that another deploy of this version skips."""
@@ -344,7 +359,11 @@ class Follower:
             changed=seen is None or seen.changed,
             summary=result.summary,
             status=app_status(self._memory, self._app, self._operations.me),
-            failures=(*failed, *self._overdue),
+            failures=(
+                *failed,
+                *(self._check.bystanders if self._check else ()),
+                *self._overdue,
+            ),
             known_domains=seen.known_domains if seen is not None else (),
             canaries=tuple(
                 canary_status(view, canary, service, with_key=may_preview(current_caller()))

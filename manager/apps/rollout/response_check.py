@@ -9,14 +9,22 @@ from typing_extensions import override
 from manager.apps.api_views.app import service_status
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
+from manager.apps.rollout.reporting.results import after_server_errors, server_error_summary
 from manager.apps.services.alarm import Alarm
 from manager.ingress.status import ingress_status
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.serving import is_down
 from manager.state.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock
-from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, failed_probes
+from shoal.common.deploy_checks.answers import (
+    DEFAULT_SECONDS,
+    ERROR_SECONDS,
+    Expected,
+    failed_probes,
+    server_errors,
+)
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.common.deploy_checks.verification import (
     await_answers,
@@ -26,7 +34,8 @@ from shoal.common.deploy_checks.verification import (
 )
 from shoal.model.api.apps.deploys import Progress, ServiceFailure, ServiceStatus
 from shoal.model.api.apps.probes import Probe
-from shoal.model.apps.versions import SHOAL_DOMAIN
+from shoal.model.apps.versions import SHOAL_DOMAIN, short_name
+from shoal.model.canary.settings import Judged, canary_settings
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import urls_of
@@ -86,6 +95,8 @@ class ResponseCheck(LocalCluster):
         ]
         self._services = {rollout.services[s.spec.name].key: s for s in services}
         self._is_silent: dict[str, bool] = {}
+        self._has_errors: dict[str, bool] = {}
+        self._expected = _expected(view, rollout, timers)
         begun = view.keyed(RolloutCheck, rollout.app)
         shown = begun.ingress if begun is not None and begun.rollout == rollout.uid else ()
         self._was_starting_ingress = any(isinstance(line, Progress) for line in shown)
@@ -100,11 +111,16 @@ class ResponseCheck(LocalCluster):
             id=RolloutCheck.id_for(self._rollout.app),
             rollout=self._rollout.uid,
             app_version=self._rollout.app_version,
-            silent=tuple(sorted(name for name, fails in self._is_silent.items() if fails)),
+            silent=tuple(sorted(filter(self._is_silent.get, self._rollout.services))),
             email=self._rollout.ingress_email or "",
             ingress=tuple(self._ingress.lines.values()),
             domains=self._domains,
             answers=tuple(self._answers.lines.values()),
+            bystanders=tuple(
+                failure
+                for name, failure in self.unanswered.items()
+                if name not in self._rollout.services
+            ),
         )
 
     async def run(self, source: str) -> None:
@@ -128,15 +144,47 @@ class ResponseCheck(LocalCluster):
             since, timedelta(seconds=seconds)
         )
         waited = seconds - (end - now).total_seconds()
-        failures = await await_answers(
-            self, self._statuses, self._answers, seconds, problems, waited
+        failures, of_bystanders = await run_all(
+            (
+                await_answers(
+                    self,
+                    self._statuses,
+                    self._answers,
+                    seconds,
+                    problems,
+                    waited,
+                    self._expected,
+                ),
+                self._check_bystanders(seconds, waited),
+            )
         )
-        for failure in failures:
+        for failure in (*failures, *of_bystanders):
             service = self._services[failure.service]
             if excuse := _excuse(self._view, service):
                 self.obstacle = f"{failure.service} does not respond: {excuse}"
+            elif self._has_errors[service.spec.name]:
+                outcome = after_server_errors(self._view, self._rollout)
+                self.unanswered[service.spec.name] = replace(failure, outcome=outcome)
             else:
                 self.unanswered[service.spec.name] = failure
+
+    async def _check_bystanders(
+        self, seconds: int, waited: float
+    ) -> tuple[ServiceFailure, ...]:
+        """Check the app's other services, if a URL of theirs has turned to server errors."""
+        view, expected = self._view, self._expected
+        others = {
+            short_name(service.spec): service
+            for service in view.services_of_app(self._rollout.app)
+            if service.spec.name not in self._rollout.services
+            if any(url in expected.urls for url in urls_of(service.spec))
+        }
+        self._services |= others
+        me = self._operations.me
+        statuses = [service_status(view, s, readiness_of(view, s), me) for s in others.values()]
+        await run_all(self.probe(status) for status in statuses if status.running)
+        broken = [s for s in statuses if self._has_errors.get(others[s.name].spec.name)]
+        return await await_answers(self, broken, self._answers, seconds, {}, waited, expected)
 
     async def _prepare(self, *, is_new: bool) -> Mapping[str, str]:
         """Wait for the ingress; return its problems with the services' routes."""
@@ -170,22 +218,43 @@ class ResponseCheck(LocalCluster):
         tasks = readiness_of(self._view, present) if present is not None else None
         is_wanted = tasks is not None and (tasks.desired or tasks.lacks_nodes)
         probes = await super().probe(service) if is_wanted else []
-        self._is_silent[self._services[service.name].spec.name] = bool(failed_probes(probes))
+        name, is_mute = self._services[service.name].spec.name, bool(failed_probes(probes))
+        self._has_errors[name] = not is_mute and bool(
+            server_errors(probes, self._expected.urls)
+        )
+        self._is_silent[name] = is_mute or self._has_errors[name]
         return probes
 
-    def applied_to(self, rollout: AppRollout, result: RolloutResult) -> AppRollout:
+    def applied_to(self, view: View, rollout: AppRollout, result: RolloutResult) -> AppRollout:
         """Return the ended rollout; `result` is what it would be without the check."""
         steps = dict(rollout.services)
-        for name, failure in self.unanswered.items():
-            failed = StepState(phase=Phase.FAILED, state="Error", failure=failure)
+        for name in steps.keys() & self.unanswered.keys():
+            failed = StepState(phase=Phase.FAILED, state="Error", failure=self.unanswered[name])
             steps[name] = replace(steps[name], now=failed)
-        if self.unanswered:
+        if self.unanswered and all(map(self._has_errors.get, self.unanswered)):
+            names = [failure.service for failure in self.unanswered.values()]
+            result = replace(
+                result, succeeded=False, summary=server_error_summary(view, rollout, names)
+            )
+        elif self.unanswered:
             summary = unanswered_summary(rollout.app, rollout.app_version)
             result = replace(result, succeeded=False, summary=summary)
         elif self.obstacle:
             summary = unchecked_summary(rollout.app, self.obstacle)
             result = replace(result, succeeded=False, summary=summary)
         return replace(rollout, services=steps, result=result)
+
+
+def _expected(view: View, rollout: AppRollout, timers: RolloutTimers) -> Expected:
+    """`judge: off` excuses a service's own URLs, and all if each changed service has it."""
+    services = view.services_of_app(rollout.app)
+    judged = [s for s in services if canary_settings(s.spec.labels).judge is not Judged.OFF]
+    changed = {name for name, step in rollout.services.items() if step.action != Action.KEEP}
+    unjudged = {s.spec.name for s in services}.difference(s.spec.name for s in judged)
+    urls = {url for service in judged for url in urls_of(service.spec)}
+    if changed and changed <= unjudged:
+        urls.clear()
+    return Expected(urls.intersection(timers.working_urls), rollout.timeout or ERROR_SECONDS)
 
 
 async def silent_services(

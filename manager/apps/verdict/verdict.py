@@ -42,7 +42,7 @@ from manager.state.lifecycle.one_shots import (
     is_restored_server,
 )
 from manager.state.lifecycle.restarting_nodes import restarting_nodes
-from manager.state.lifecycle.waiting_replicas import awaits_silent_node
+from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.serving import count_tasks
 from manager.state.stop_times import stop_time
 from manager.state.view import View, creation_order
@@ -393,7 +393,7 @@ def _is_excused(
         return False
     if awaits_reboot(blocked) or parse_cause(blocked.status.err).kind is Why.VOLUME_HELD:
         return True  # the node returns, or a restore loads its data
-    if awaits_silent_node(view, blocked):
+    if awaited_silent_node(view, blocked) is not None:
         return True
     is_faulty = any(  # the leader tries other nodes first
         is_down(view, node)

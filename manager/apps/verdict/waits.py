@@ -9,6 +9,7 @@ from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.orchestration.tasks.slots import stopping, unreachable
 from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.stop_times import stop_time
 from manager.state.view import View, is_shutting_down
 from shoal.model.apps.versions import short_name
@@ -21,6 +22,7 @@ from shoal.model.stored_causes import Why, parse_cause
 
 QUIET = timedelta(seconds=5)
 """A shorter wait is usual, and gets no explanation beyond the state of its task."""
+_CORRECT = "you need not wait: deploy a correction, which replaces this change"
 
 
 class Wait(NamedTuple):
@@ -48,7 +50,7 @@ def task_states(tasks: Readiness, service: Service) -> str:
 
 def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
     """Explain a task that is not ready. If it reports an error, it fails after `limit`."""
-    if (node := _silent_node(view, task)) is not None:
+    if (node := _silent_node(view, task) or awaited_silent_node(view, task)) is not None:
         return _wait_for_node(view, node)
     if task.status.err:
         return Wait(advice=_advice_on_port(view, task, limit))
@@ -105,7 +107,13 @@ def _advice_on_port(view: View, task: Task, limit: timedelta) -> str:
     end = f"fails unless port {cause.subject} opens within {limit.total_seconds():.0f} s"
     if is_starting_slowly(view, task):
         end = f"keeps waiting for port {cause.subject}, because it may be migrating data"
+    name = short_name(task.service_spec)
+    return f"service {name} {end}. If the port or the listen address is wrong, {_CORRECT}"
+
+
+def advice_on_silence(name: str) -> str:
+    """Return the advice while the response check gets no answer, or only server errors."""
     return (
-        f"service {short_name(task.service_spec)} {end}. If the port or the listen address is"
-        " wrong, you need not wait: deploy a correction, which replaces this change"
+        f"service {name} runs, but does not answer as it should; the check keeps trying. If its"
+        f" port, its listen address or this release is wrong, {_CORRECT}"
     )

@@ -310,7 +310,7 @@ class _Hearing:
         """Return how an automatic canary ends, if it is time."""
         notes, settings = self._notes, self._canary.settings
         if broken := self._broken_old_version():
-            return Outcome.PASSED, broken
+            return broken
         doubts = [finding for finding in findings if self._is_doubt(finding)]
         doubts += self._failed_warm_up()
         is_second_look = bool(notes.pauses) and self._now.at - notes.pauses[-1] < _SECOND_LOOK
@@ -361,21 +361,24 @@ class _Hearing:
         expected = self._requests_since(routed) / seconds * settings.seconds * share
         return self._is_faultless and expected + self._new.requests < _FEWEST_REQUESTS
 
-    def _broken_old_version(self) -> str:
-        """Return why the new version is a fix that should not wait, or ""."""
+    def _broken_old_version(self) -> tuple[Outcome, str] | None:
+        """End the canary if the old version fails: the new one may be a fix that cannot wait.
+
+        Probes alone prove nothing then, since the deploy itself may have caused the outage.
+        """
         old, new = self._old, self._new
         rounds = self._reading.probes
         if not self._is_faultless or not rounds or rounds[-1].new_failed:
-            return ""
+            return None
         if 3 * old.failed < old.requests:
-            return ""
+            return None
         share = old.requests / max(1, old.requests + new.requests)
         if new.requests >= _FEWEST_REQUESTS and evidence(old.failed, 0, share) >= CONVINCING:
             failures = f"{old.failed} of {old.requests} failed on the old version"
-            return f"no harm seen in {requests_text(new.requests)}; {failures}"
+            return Outcome.PASSED, f"no harm seen in {requests_text(new.requests)}; {failures}"
         if rounds[-1].old_failed == rounds[-1].sent > 0:
-            return f"no harm seen in {rounds[-1].sent} probes; all failed on the old version"
-        return ""
+            return Outcome.NOT_JUDGED, probes_text(rounds)
+        return None
 
     def _ruling(self, outcome: Outcome, sentence: str) -> Ruling:
         notes = self._notes

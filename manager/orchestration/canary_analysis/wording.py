@@ -31,6 +31,12 @@ def probes_text(rounds: tuple[ProbeRound, ...]) -> str:
     """Describe the last round of probes."""
     if not rounds or not (last := rounds[-1]).sent:
         return "no probes"
+    if last.old_failed == last.sent:
+        too = " too" if last.new_failed else ""
+        return (
+            f"could not judge, because the old version fails{too}: all {last.sent} probes"
+            f" failed on the old version, and {last.new_failed} on the new"
+        )
     if not last.new_failed:
         return f"{last.sent} probes answered"
     return (

@@ -7,6 +7,7 @@ import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import SlotKey, awaits_reboot, slot_key_of
+from manager.state.lifecycle.early_exits import lacked_dependency
 from manager.state.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
@@ -93,6 +94,8 @@ class SlotMonitor:
         if is_blamed_on_node(self._view, task):
             return None, False
         if ended_by_itself(task):
+            if lacked_dependency(self._view, task):
+                return None, False  # its replacement is watched instead
             if settled is None:
                 return self._now, True
             return settled, self._exit_time(task, settled) < settled + self._rule.monitor

@@ -1,34 +1,84 @@
-"""Decides which exits of a new service only mean that a dependency is not up yet. Pure.
+"""Decides which exits of a service only mean that a dependency is not up yet. Pure.
 
 Under Compose, a program may exit until its database listens, and its restart policy does the
-waiting. An update gets no such time: its dependencies were up before.
+waiting. A new service gets two minutes for that. Any other is excused only until the dependency
+is ready, so that a crashing release is rolled back at once.
 """
 
 from collections.abc import Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.first_starts import is_starting_slowly
-from manager.state.serving import is_deployed_app
+from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
+from manager.state.lifecycle.restart_policy import may_restart
+from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
-from manager.state.view import View
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import is_candidate
+from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState, UpdateOrder, UpdateState
 
 DEPENDENCY_START = timedelta(minutes=2)
 """How long after its start a dependency may refuse connections."""
+_IN_PROGRESS = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
 
 
 def counted_exits(view: View, service: Service, exited: Sequence[Task]) -> list[Task]:
-    """Return the exited tasks that count against the service's spec.
+    """Return the exited tasks that count against the service's spec."""
+    late = _after_first_minutes(view, service, exited)
+    return [task for task in late if not lacked_dependency(view, task)]
+
+
+def lacked_dependency(view: View, exited: Task) -> bool:
+    """Whether a task that gets another try began while a change had a dependency down."""
+    dependencies = _dependencies(view, exited.service_spec)
+    if start_error(exited) or not any(
+        _was_down(view, d, exited.created_at) for d in dependencies
+    ):
+        return False
+    slot = [
+        task
+        for task in view.tasks_of_service(exited.service_id)
+        if task.slot == exited.slot and (task.slot or task.node_id == exited.node_id)
+    ]
+    return may_restart(exited, slot)
+
+
+def _was_down(view: View, dependency: Service, at: datetime) -> bool:
+    """Whether an update, a creation or a start had left a service without a ready task.
+
+    A crash does not count: a dependency that keeps crashing would excuse exits for ever.
+    """
+    if is_job(dependency.spec):
+        return False
+    tasks, status = view.tasks_of_service(dependency.id), dependency.update_status
+    is_updating = status is not None and status.state in _IN_PROGRESS
+    first = min(filter(is_wanted_and_running, tasks), key=lambda t: t.reported_at, default=None)
+    if first is None:
+        starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
+        return is_updating or any(task.replaces is None for task in starting)
+    starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
+    has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
+    if first.reported_at <= at or has_overlapped:
+        return False
+    updated_at = status.completed_at if status is not None else None
+    is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
+    return is_of_update or first.replaces is None
+
+
+def _after_first_minutes(view: View, service: Service, exited: Sequence[Task]) -> list[Task]:
+    """Leave out the exits of a new service just after its dependencies have started.
 
     Only the dependencies' tasks that are as old as the service excuse an exit. Otherwise a
     dependency that keeps crashing would do so for ever.
     """
-    names = _dependencies_of_new(view, service) if exited else ()
+    dependencies = _dependencies(view, service.spec) if exited and _is_new(service) else ()
     awaited = [
         task
-        for dependency in filter(None, map(view.service_named, names))
+        for dependency in dependencies
         for task in view.tasks_of_service(dependency.id)
         if task.created_at <= service.created_at
     ]
@@ -45,16 +95,28 @@ def counted_exits(view: View, service: Service, exited: Sequence[Task]) -> list[
 
 
 def awaited_imports(view: View, service: Service) -> list[Task]:
-    """Return the tasks of a new service's dependencies that are starting slowly."""
-    others = filter(None, map(view.service_named, _dependencies_of_new(view, service)))
-    tasks = (task for other in others for task in view.tasks_of_service(other.id))
-    return [task for task in tasks if is_starting_slowly(view, task)]
+    """Return the slowly starting tasks of the dependencies that excuse a service's exits."""
+    return [
+        task
+        for dependency in _dependencies(view, service.spec)
+        for task in view.tasks_of_service(dependency.id)
+        if is_starting_slowly(view, task)
+        if _is_new(service) or _was_down(view, dependency, task.reported_at)
+    ]
 
 
-def _dependencies_of_new(view: View, service: Service) -> list[str]:
-    """Return the direct and indirect dependencies; none if the service was ever updated."""
-    app = app_of(service.spec.labels)
-    is_new = service.previous_spec is None and service.update_status is None
-    if not is_new or not is_deployed_app(view, app):
+def _is_new(service: Service) -> bool:
+    """Whether the service was never updated. A canary's candidate is part of an update."""
+    is_original = service.previous_spec is None and service.update_status is None
+    return is_original and not is_candidate(service.spec.labels)
+
+
+def _dependencies(view: View, spec: ServiceSpec) -> list[Service]:
+    """Return the direct and indirect dependencies of a service that `shoal deploy` has made."""
+    name = started_service(spec)
+    service = view.service_named(name)
+    app = app_of(service.spec.labels) if service is not None else ""
+    if not is_deployed_app(view, app):
         return []
-    return all_dependencies(stored_dependencies(view, app), service.spec.name)
+    names = all_dependencies(stored_dependencies(view, app), name)
+    return list(filter(None, map(view.service_named, names)))

@@ -83,17 +83,17 @@ def has_present_task(view: View, service: Service) -> bool:
     return any(task.wanted and _is_present(view, task) for task in tasks)
 
 
-def awaits_silent_node(view: View, task: Task) -> bool:
-    """Whether a task has no node, and one in its grace period meets its constraints."""
+def awaited_silent_node(view: View, task: Task) -> Node | None:
+    """Return a node in its grace period that meets the constraints of a task without a node."""
     if task.status.state is not TaskState.PENDING:
-        return False
+        return None
     demand, load = filters.demand_of(task.service_spec, {}), Load(view)
-    return any(
-        node.lost_since is not None
-        and not (is_down(node) or is_absent(view, node))
-        and filters.constraints(demand, node, load) is None
+    silent = (
+        node
         for node in view.nodes()
+        if node.lost_since is not None and not (is_down(node) or is_absent(view, node))
     )
+    return next((n for n in silent if filters.constraints(demand, n, load) is None), None)
 
 
 def _is_present(view: View, task: Task) -> bool:

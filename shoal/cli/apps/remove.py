@@ -1,19 +1,24 @@
 """`shoal app rm`, and its short form `shoal rm`."""
 
 import argparse
+import asyncio
 import shlex
 from collections.abc import Iterator
 
 from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.cli.client.waiting import APP_QUIET_SECONDS
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.common.aio.concurrent import alongside
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import AppRemoval
-from shoal.model.api.routes.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.api.apps.deploys import AppRemoval, RemovalWait
+from shoal.model.api.routes.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVAL_WAIT, APP_REMOVE
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import counted
 
 
@@ -53,7 +58,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
             raise FailedPrecondition(f"--volumes needs Shoal 0.3: upgrade {client.url}")
         if not arguments.yes:
             await _ask(app, plan)
-    removal = await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
+    async with alongside(_explain(client, app)):
+        removal = await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
     print(f"Removed app {app}:")
     for line in _summary(removal, "removed", "kept"):
         print(printable(line))
@@ -65,6 +71,25 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     elif removal.is_stopping:
         print("Some of its tasks are still stopping.")
     return int(removal.is_incomplete)
+
+
+async def _explain(client: Client, app: str) -> None:
+    """Say what the removal waits for, once it takes a while."""
+    await asyncio.sleep(APP_QUIET_SECONDS)
+    follower, path, said = Follower(), APP_REMOVAL_WAIT.path(app=app), set[RemovalWait]()
+    while True:
+        try:
+            wait = await follower.poll(lambda: client.get(path, RemovalWait))
+        except ClusterError:
+            # COMPAT(peer 0.6): A manager before 0.7 lacks the route. Any other error is also
+            # that of the removal, which reports it.
+            say(f"Still removing {app}: waiting for its tasks to stop")
+            return
+        if wait not in said and (wait.reason or not said):
+            said.add(wait)
+            say(f"Still removing {app}: {wait.reason or 'deleting its objects and volumes'}")
+            if wait.advice:
+                say(wait.advice)
 
 
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:

@@ -1,6 +1,9 @@
 """Waits until a running service responds at its URLs and published ports."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
+from functools import partial
+from http import HTTPStatus
+from typing import NamedTuple
 
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
@@ -12,6 +15,15 @@ from shoal.model.formats.wording import counted
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
 """How long a route or a certificate may take to reach the last node."""
+ERROR_SECONDS = 30
+"""How long a URL that worked may answer with server errors, as during a warm-up."""
+
+
+class Expected(NamedTuple):
+    """The URLs that worked before, and how long they may answer with server errors."""
+
+    urls: Container[str] = ()
+    seconds: float = ERROR_SECONDS
 
 
 async def await_answer(
@@ -20,41 +32,57 @@ async def await_answer(
     seconds: float,
     display: Display,
     waited: float = 0,
+    expected: Expected = Expected(),  # noqa: B008 - it is immutable
 ) -> str:
     """Wait up to `seconds`, less those `waited` before; return the service's failure or ""."""
-    last_failure = monotonic()
-    began = last_failure - waited
-    pace = Pace(longest=2.0)
+    line = partial(Progress, kind="address", name=service.name)
+    last_failure = last_without_errors = monotonic()
+    began, pace = last_failure - waited, Pace(longest=2.0)
     while True:
-        probes = await cluster.probe(service)
-        failed = failed_probes(probes)
+        probes, now = await cluster.probe(service), monotonic()
+        failed, errors = failed_probes(probes), server_errors(probes, expected.urls)
         doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
-        if failed:
-            last_failure = monotonic()
-        is_late = monotonic() - began >= seconds
-        if not doubts or is_late or monotonic() - last_failure >= _DOUBT_SECONDS:
+        last_failure = now if failed or errors else last_failure
+        last_without_errors = last_without_errors if errors else now
+        is_late = now - began >= seconds or now - last_without_errors >= expected.seconds
+        if not doubts or is_late or now - last_failure >= _DOUBT_SECONDS:
             break
-        display.update(
-            Progress(
-                kind="address", name=service.name, state="Waiting", detail=_describe(doubts)
-            )
-        )
+        display.update(line(state="Waiting", detail=_describe(doubts)))
         await pace.pause()
-    if failed:
-        display.update(Progress(kind="address", name=service.name, state="Error", failed=True))
+    if failed or errors:
+        display.update(line(state="Error", failed=True))
+        if not failed:
+            return f"worked before, and now keeps answering with an error: {_describe(errors)}"
         return f"is running, but did not respond within {seconds:g} s: {_describe(failed)}"
     if doubts:
         display.note(f"{service.name}: {_describe(doubts)}")
-    if hosts := {
-        probe.host for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE
-    }:
+    hosts = {probe.host for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE}
+    if worst := max((probe.status for probe in probes if _is_server_error(probe)), default=0):
+        display.update(line(state="Warning", detail=f"answers with {worst}", done=True))
+    elif hosts:
         detail = f"on {counted(len(hosts), 'node')}"
-        display.update(
-            Progress(
-                kind="address", name=service.name, state="Reachable", detail=detail, done=True
-            )
-        )
+        display.update(line(state="Reachable", detail=detail, done=True))
     return ""
+
+
+def server_errors(probes: Sequence[Probe], urls: Container[str]) -> list[Probe]:
+    """Return the probes of those `urls` that get only server errors.
+
+    A program's own 503 is none: it announces maintenance.
+    """
+    responses = [probe for probe in probes if probe.status and probe.address in urls]
+    spared = {
+        probe.address
+        for probe in responses
+        if probe.status == HTTPStatus.SERVICE_UNAVAILABLE
+        or probe.outcome is ProbeOutcome.BAD_GATEWAY
+        or not _is_server_error(probe)
+    }
+    return [probe for probe in responses if probe.address not in spared]
+
+
+def _is_server_error(probe: Probe) -> bool:
+    return probe.status >= HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def failed_probes(probes: Sequence[Probe]) -> list[Probe]:

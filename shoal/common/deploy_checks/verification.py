@@ -6,7 +6,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from shoal.common.aio.concurrent import run_by_key
-from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
+from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, Expected, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
 from shoal.model.api.apps.deploys import ServiceFailure, ServiceStatus, Verdict
@@ -115,12 +115,15 @@ async def await_answers(
     timeout: int,
     problems: Mapping[str, str],
     waited: float = 0,
+    expected: Expected = Expected(),  # noqa: B008 - it is immutable
 ) -> tuple[ServiceFailure, ...]:
     """Probe the running services together; return failures of those that do not respond."""
     errors = await run_by_key(
         (
             service.name,
-            await_answer(cluster, service, timeout or DEFAULT_SECONDS, display, waited),
+            await_answer(
+                cluster, service, timeout or DEFAULT_SECONDS, display, waited, expected
+            ),
         )
         for service in services
         if service.running and service.state not in ("completed", "scheduled")

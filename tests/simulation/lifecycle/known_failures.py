@@ -16,26 +16,6 @@ class Known(NamedTuple):
 
 
 KNOWN = {
-    "url-keeps-answering-500": Known(
-        1,
-        "release_with_a_volume_answers_500",
-        "A deploy exits with 0, although a URL that worked now answers 500.",
-    ),
-    "reachable-said-of-5xx": Known(
-        1,
-        "release_with_a_volume_answers_500",
-        "A service that answers 500 is called reachable.",
-    ),
-    "missing-canary-not-said": Known(
-        1,
-        "release_with_a_volume_answers_500",
-        "Nothing says that a service with a domain got no canary.",
-    ),
-    "canary-passes-without-evidence": Known(
-        1,
-        "backend_moves_to_another_network",
-        "A canary reports no harm although all probes of the old version failed.",
-    ),
     "stopped-node-cuts-off-new-task": Known(
         1,
         "deploy_while_shoal_is_stopped_on_the_databases_node",
@@ -140,10 +120,5 @@ KNOWN = {
         4,
         "seed_without_a_restart_policy_fails",
         "A job without `restart` repeats after its deploy has failed, and nobody is told.",
-    ),
-    "silent-stop": Known(
-        5,
-        "stop_while_shoal_is_stopped_on_a_node",
-        "A stop that waits for a node shows only `Stopping`.",
     ),
 }

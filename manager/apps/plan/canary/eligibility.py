@@ -44,13 +44,17 @@ def why_not_suited(view: View, spec: ServiceSpec, before: Service) -> str:
     return ""
 
 
-def why_settings_are_unused(view: View, step: ServiceStep) -> str:
-    """Return why an update gets no canary although `x-shoal-release` adjusts one, or ""."""
+def why_canary_is_missing(view: View, step: ServiceStep) -> str:
+    """Return why an update gets no canary although its owner may expect one, or "".
+
+    That is so for a service that the ingress serves, or that has `x-shoal-release`.
+    """
     if step.action is not Action.UPDATE or step.before is None:
         return ""
     is_adjusted = any(name.startswith(RELEASE_LABELS) for name in step.spec.labels)
+    is_served = routes_of(step.spec).reach_own_tasks and active_settings(view) is not None
     keeps_tasks = compare_specs(step.before.spec, step.spec)[1]
-    return why_not_meant(view, step) if is_adjusted and not keeps_tasks else ""
+    return why_not_meant(view, step) if (is_adjusted or is_served) and not keeps_tasks else ""
 
 
 def obstacle(view: View, spec: ServiceSpec, service: Service, version: AppVersion) -> str:

@@ -12,8 +12,8 @@ from manager.apps.api_views.canaries import canaries_of, ended_hold_notices, unc
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import (
     obstacle,
+    why_canary_is_missing,
     why_not_meant,
-    why_settings_are_unused,
 )
 from manager.apps.plan.canary.live_changes import hold_risks, risks_before_build
 from manager.apps.plan.dry_run import Simulation
@@ -147,7 +147,7 @@ async def automatic_notices(
     notices = []
     of_nodes: str | None = None
     for step in filter(_is_judged, plan.services):
-        why = why_settings_are_unused(view, step)
+        why = why_canary_is_missing(view, step)
         if not why:
             if step.before is None or why_not_meant(view, step):
                 continue

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from manager.apps.api_views.canaries import progress_detail
-from manager.apps.plan.canary.eligibility import why_not_meant, why_settings_are_unused
+from manager.apps.plan.canary.eligibility import why_canary_is_missing, why_not_meant
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.reporting.overlap_hint import with_overlap_hint
 from manager.state.serving import count_tasks
@@ -42,7 +42,7 @@ def standing_of(
     if rollout.is_rollback or is_off:
         return Standing()
     if why_not_meant(view, step):
-        why = why_settings_are_unused(view, step)
+        why = why_canary_is_missing(view, step)
         return _skipped(step, why) if why else Standing()
     return _skipped(step, obstacle) if obstacle else None
 

@@ -1,13 +1,15 @@
 """Puts the result of a rollout into a sentence. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import History
 from manager.apps.plan.steps import Action
 from manager.state.data_locks import work_of
+from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.defaults import image_content, is_job
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
 
@@ -41,6 +43,40 @@ def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutRe
     else:
         summary = f"No changes: {app} is at version {number}"
     return RolloutResult(succeeded=True, summary=summary)
+
+
+def server_error_summary(view: View, rollout: AppRollout, names: Sequence[str]) -> str:
+    """Return the summary if these services' URLs worked before, and now answer with errors."""
+    who = f"{first_names(names, _NAMED)} {'answers' if len(names) == 1 else 'answer'}"
+    way_back = _way_back(read_history(view, rollout.app), rollout)
+    return (
+        f"deployment of {rollout.app} failed: {who} with server errors, and nothing was rolled"
+        f" back{way_back}"
+    )
+
+
+def after_server_errors(view: View, rollout: AppRollout) -> str:
+    """Say what to consider before going back, and how to accept the errors."""
+    advice = (
+        "If the errors are expected, as before a migration that you run after the deploy, use"
+        " `shoal deploy --no-canary`, or set x-shoal-release: {judge: off}."
+    )
+    if not _may_have_migrated(view, rollout):
+        return advice
+    return (
+        f"This release may have migrated the data, so an earlier one may fail on it.\n{advice}"
+    )
+
+
+def _may_have_migrated(view: View, rollout: AppRollout) -> bool:
+    """Whether the app has data, and the rollout has run a job or another image."""
+    changed = (name for name, step in rollout.services.items() if step.action != Action.KEEP)
+    return app_has_data(view, rollout.app) and any(
+        is_job(service.spec)
+        or service.previous_spec is None
+        or image_content(service.previous_spec) != image_content(service.spec)
+        for service in filter(None, map(view.service_named, changed))
+    )
 
 
 def _skipped(steps: Iterable[StoredStep]) -> str:

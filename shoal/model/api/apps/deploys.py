@@ -15,6 +15,7 @@
     POST /shoal/v1/apps/APP/update/plan UpdateRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
+    GET  /shoal/v1/apps/APP/removal/wait       RemovalWait
     DELETE /shoal/v1/apps/APP           AppRemoval; `?volumes=1` on both deletes its volumes too
 
 A refused request gets an error status and changes nothing. Within `v1`, fields and values are
@@ -300,6 +301,13 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     is_incomplete: bool = False
     is_review: bool = False
     kept_reviews: tuple[str, ...] = ()
+
+
+class RemovalWait(SwarmJSON, frozen=True, kw_only=True):
+    """What keeps an app's tasks from stopping, and what a person can do; empty if nothing."""
+
+    reason: str = ""
+    advice: str = ""
 
 
 class Progress(SwarmJSON, frozen=True, kw_only=True):

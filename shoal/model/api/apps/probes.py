@@ -19,9 +19,14 @@ class ProbeOutcome(StrEnum):
 
 
 class Probe(SwarmJSON, frozen=True, kw_only=True):
-    """One node's response for `address`, which is a URL or `PORT/tcp`."""
+    """One node's response for `address`, which is a URL or `PORT/tcp`.
+
+    Attributes:
+        status: of the HTTP response; 0 without one.
+    """
 
     address: str
     host: str
     outcome: ProbeOutcome
     detail: str = ""
+    status: int = 0

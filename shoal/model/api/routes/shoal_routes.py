@@ -47,6 +47,8 @@ APP_NOTE_FAILED_DEPLOY = Route("POST", "/shoal/v1/apps/{app}/deploy/fail", DEPLO
 """Record a failed deploy."""
 APP_PLAN_REMOVAL = Route("GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True)
 """Plan an app's removal."""
+APP_REMOVAL_WAIT = Route("GET", "/shoal/v1/apps/{app}/removal/wait", DEPLOYER)
+"""Say what the removal of an app waits for."""
 APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER)
 """Remove the app."""
 APP_STOP = Route("POST", "/shoal/v1/apps/{app}/stop", DEPLOYER, feature="lifecycle")

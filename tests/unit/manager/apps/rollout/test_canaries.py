@@ -136,7 +136,10 @@ async def test_changes_that_are_not_for_canaries_get_none(cluster: CanaryCluster
     shop = cluster.shop
     await shop.deploy(everything("old"))
     assert (await shop.deploy(everything("bad"))).succeeded
-    assert "canary" not in shop.notices
+    assert [line for line in shop.notices.splitlines() if "canary" in line] == [
+        "service files is updated without a canary: it has a writable volume",
+        "service serial is updated without a canary: it updates stop-first",
+    ]
     await shop.deploy(project(web=web("new")), canary=CanaryOptions(skip=True))
     assert (await shop.rollback()).succeeded
     assert not cluster.writes

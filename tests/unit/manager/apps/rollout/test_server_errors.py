@@ -1,0 +1,160 @@
+"""A deploy fails if a URL that worked before keeps answering with a server error."""
+
+import asyncio
+
+import pytest
+
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.defaults import image_of
+from shoal.model.ingress.routes import urls_of
+from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
+from tests.unit.manager.apps.canary_cluster import turn_on_ingress
+from tests.unit.manager.apps.lifecycle.test_first_starts import timed
+from tests.unit.manager.apps.placed_apps import volume
+from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave, stored
+
+
+def site(web: str, api: str = "api", **more) -> dict:
+    """`web` has a volume, and so no canary."""
+    routed = {"image": web, "x-shoal-domain": "shop.test:80", "volumes": [volume("data")]}
+    return project(web=routed | more, api=api) | {"volumes": {"data": {}}}
+
+
+async def serve(shop: AppCluster, seconds: float = 0.02) -> None:
+    """Let URLs answer with the status that names the image of a running task, or with 200."""
+
+    async def probe(service):
+        running = [
+            t for name in shop.images() if name != "shoal-ingress" for t in shop.running(name)
+        ]
+        images = (image_of(shop.memory.task(task).service_spec)[:3] for task in running)
+        status = max((int(image) for image in images if image.isdigit()), default=200)
+        outcome = ProbeOutcome.DOUBTFUL if status >= 500 else ProbeOutcome.ANSWERED
+        if not shop.running("web"):
+            outcome, status = ProbeOutcome.BAD_GATEWAY, 502
+        await asyncio.sleep(seconds)
+        return [
+            Probe(address=url, host="m1", outcome=outcome, detail=f"{status} x", status=status)
+            for url in urls_of(service.spec)
+        ]
+
+    await turn_on_ingress(shop.manager)
+    shop.manager.outside.probe_service = probe
+    shop.manager.operations.certificates.statuses = list
+
+
+def address_states(shop: AppCluster) -> list[str]:
+    return [
+        e.progress.state for e in shop.events if e.progress and e.progress.kind == "address"
+    ]
+
+
+@simulated
+async def test_deploy_fails_rolls_nothing_back_and_names_the_way_back(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    verdict, seconds = await timed(shop, shop.deploy(site("500")))
+    (failure,) = verdict.failures
+    assert (verdict.succeeded, failure.service, shop.images()["web"]) == (False, "web", "500")
+    assert "https://shop.test: 500 x" in failure.message
+    assert "`shoal rollback shop 1`" in verdict.summary
+    for words in ("--no-canary", "judge: off", "may have migrated"):
+        assert words in failure.outcome
+    assert (address_states(shop), seconds < 45) == (["Waiting", "Error"], True)
+    assert "web is updated without a canary: it has a writable volume" in shop.notices
+    assert "api is updated" not in shop.notices
+    assert shop.versions() == {1: "deployed", 2: "failed"}
+    assert (await shop.rollback()).succeeded
+    assert shop.images()["web"] == "web"
+
+
+@pytest.mark.parametrize(
+    ("before", "document", "options"),
+    [
+        (None, site("500"), {}),
+        (site("501"), site("500"), {}),
+        (site("web"), site("503"), {}),
+        (site("web"), site("500"), {"canary": CanaryOptions(skip=True)}),
+        (site("web"), site("500", **{"x-shoal-release": {"judge": "off"}}), {}),
+        (site("web"), site("500", **{"x-shoal-domain": "new.test:80"}), {}),
+    ],
+    ids=["first", "failed-before", "maintenance", "no-canary", "judge-off", "new-url"],
+)
+def test_server_error_stays_a_warning_but_is_not_called_reachable(before, document, options):
+    @simulated
+    async def run(shop) -> None:
+        await serve(shop)
+        if before is not None:
+            await shop.deploy(before)
+        assert (await shop.deploy(document, **options)).succeeded
+        assert address_states(shop) == ["Waiting", "Warning"]
+        assert "web: https://" in shop.notices
+
+    run()
+
+
+@pytest.mark.parametrize("services", [(), ("api",)])
+def test_backend_that_breaks_an_unchanged_frontend_fails_the_deploy(services) -> None:
+    @simulated
+    async def run(shop) -> None:
+        await serve(shop)
+        await shop.deploy(site("web"))
+        verdict = await shop.deploy(site("web", "500"), services=services)
+        assert [failure.service for failure in verdict.failures] == ["web"]
+        assert (verdict.succeeded, shop.versions()) == (False, {1: "deployed", 2: "failed"})
+        assert (await shop.rollback()).succeeded
+        assert shop.images()["api"] == "api"
+
+    run()
+
+
+@simulated
+async def test_errors_of_a_warm_up_fail_nothing(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    command = shop.start(shop.deploy(site("web:2", "500")))
+    await asyncio.sleep(25)
+    await shop.manager.operations.services.remove(shop.service("api").id)
+    assert (await command).succeeded
+    assert address_states(shop) == ["Waiting", "Reachable"]
+
+
+@simulated
+async def test_new_leader_knows_that_the_url_worked(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    await leave(shop, site("500"))
+    await asyncio.sleep(5)
+    async with changing_leaders(shop, 300):
+        await asyncio.sleep(100)
+    assert "server errors" in stored(shop).result.summary
+
+
+@simulated
+async def test_deploy_that_supersedes_a_broken_one_knows_that_the_url_worked(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    await leave(shop, site("500"))
+    await asyncio.sleep(15)
+    assert not (await shop.deploy(site("501"))).succeeded
+
+
+@simulated
+async def test_slow_page_delays_no_write_of_a_start_first_update(shop) -> None:
+    await serve(shop, seconds=3)
+    await shop.deploy(site("web"))
+    shop.start(shop.deploy(site("web", "api:2")))
+    await asyncio.sleep(0.2)
+    assert shop.images()["api"] == "api:2"
+
+
+@simulated
+async def test_failure_after_a_new_variable_says_nothing_of_a_migration(shop) -> None:
+    await serve(shop)
+    document = site("web")
+    document["services"]["late"] = after("500", "api", "started") | {"deploy": {"replicas": 0}}
+    await shop.deploy(document)
+    document["services"]["late"] |= {"deploy": {"replicas": 1}, "environment": {"A": "b"}}
+    (failure,) = (await shop.deploy(document)).failures
+    assert "may have migrated" not in failure.outcome
