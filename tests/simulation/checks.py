@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from manager.operations.service_checks.spec_defaults import canonical_service
-from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from shoal.model.changes import Event
 from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import is_host_port, protocol_of, update_rule
@@ -21,6 +20,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder, UpdateState
 from tests.doubles.fake_controller import ContainerEvent
 from tests.simulation.hosts import Host
+from tests.simulation.slots import SlotKey, slot_key_of
 from tests.simulation.truth import Revision, Truth
 
 

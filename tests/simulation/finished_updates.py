@@ -7,13 +7,13 @@ checks that tasks with the right spec are never touched.
 
 from collections.abc import Iterable, Sequence
 
-from manager.orchestration.tasks.slots import OutdatedTasks, by_slot
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.view import is_shutting_down
 from shoal.model.defaults import is_job
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 from shoal.model.states import Availability, TaskState, UpdateState
+from tests.simulation.slots import by_slot, ended_by_itself
 from tests.simulation.truth import Revision, Truth
 
 OVER = (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)

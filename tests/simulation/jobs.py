@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Iterable
 
 from manager.orchestration.tasks.new_tasks import iteration_of
-from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from shoal.model.defaults import Mode, job_size, mode_of, restart_rule
 from shoal.model.objects import Service, Task
 from shoal.model.states import RestartCondition, TaskState
+from tests.simulation.slots import SlotKey, slot_key_of
 from tests.simulation.truth import Revision, Truth
 
 

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 import msgspec
 from msgspec import Struct
 
-from manager.orchestration.tasks.slots import slot_key_of
 from manager.store import kv
 from manager.store.election import Candidate
 from manager.store.keys import LEADER_KEY, ROOT
@@ -23,6 +22,7 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.replication.reports import CopyReport, NodeReplication, ReplicationReport
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState, UpdateState
+from tests.simulation.slots import slot_key_of
 
 MOST_REVISIONS = 400
 """The limit for one second. More means that deciders keep undoing each other's changes."""

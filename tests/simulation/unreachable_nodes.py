@@ -4,14 +4,12 @@ It may be stopped once a replacement has taken over, and for every reason that w
 it on a reachable node.
 """
 
-from manager.orchestration.tasks.slots import slot_key_of
-from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.view import creation_order
 from manager.store.keys import object_key
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
 from shoal.model.states import Availability, TaskState
 from shoal.model.stored_causes import Why, parse_cause
+from tests.simulation.slots import creation_order, ended_by_itself, slot_key_of
 from tests.simulation.truth import STALE, Revision, Truth
 from tests.simulation.updates import is_misplaced, makes_same_tasks
 

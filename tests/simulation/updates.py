@@ -11,11 +11,6 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.orchestration.tasks.global_nodes import accepts_new_tasks
-from manager.orchestration.tasks.readiness import waiting_of
-from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished, slot_key_of
-from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.view import creation_order, machine_of
 from shoal.model.changes import Event
 from shoal.model.defaults import (
     Mode,
@@ -28,11 +23,20 @@ from shoal.model.defaults import (
     update_rule,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Node, Service, Task
 from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import Availability, NodeState, TaskState, UpdateOrder
+from shoal.model.states import TaskState, UpdateOrder
+from tests.simulation.slots import (
+    SlotKey,
+    by_slot,
+    creation_order,
+    ended_by_itself,
+    is_absent,
+    may_be_finished,
+    slot_key_of,
+)
 from tests.simulation.truth import STALE, Revision, ServiceState, Truth
 from tests.simulation.virtual_time import BEGIN
 
@@ -63,7 +67,8 @@ class Readiness:
 
     def _recently_shutting_down(self, node: NodeID | None) -> bool:
         """Whether the node's agent reports a shutdown, or the leader may still think so."""
-        machine = machine_of(self._truth.view, node) if node is not None else None
+        record = self._truth.view.keyed(NodeMachine, node) if node is not None else None
+        machine = record.report if record is not None else None
         ended = self._shutdown_ended.get(NodeMachine.id_for(node or ""), float("-inf"))
         return bool(machine and machine.is_shutting_down) or self._truth.now() < ended + STALE
 
@@ -100,20 +105,22 @@ class Readiness:
                 del self._down[slot_id]
 
     def _forget_excused_slots(self) -> None:
-        """A replica that waits for a down, drained or paused node leaves the update."""
+        """A replica that waits for a down, drained or paused node leaves the update.
+
+        That node must meet its constraints. A slot that has a task elsewhere waits for nothing.
+        """
         view = self._truth.view
-        if all(
-            node.state is not NodeState.DOWN and node.spec.availability == Availability.ACTIVE
-            for node in view.nodes()
-        ):
-            return
-        for service in filter(
-            None, map(view.service, {t.service_id for t in view.pending_tasks()})
-        ):
-            for task in waiting_of(view, service).tasks:
-                if task.slot and task.status.state is TaskState.PENDING:
-                    self._excused.add(task.id)
-                    self._down.pop((service.id, slot_key_of(task)), None)
+        absent = {node.id: node for node in view.nodes() if is_absent(node)}
+        for task in view.pending_tasks() if absent else ():
+            if not task.slot or not task.wanted or not task.status.err:
+                continue
+            others = (other for other in self._tasks_of_slot(task) if not other.ended)
+            has_room = any(other.node_id and other.node_id not in absent for other in others)
+            if not has_room and any(
+                _meets(node, task.service_spec) for node in absent.values()
+            ):
+                self._excused.add(task.id)
+                self._down.pop((task.service_id, slot_key_of(task)), None)
 
     # -- stops
 
@@ -190,7 +197,7 @@ class Readiness:
         if self._truth.recently_unfit(identity) or self._recently_shutting_down(identity):
             return True
         node = self._truth.view.node(identity)
-        return down.version != service.spec_version and not (node and accepts_new_tasks(node))
+        return down.version != service.spec_version and (node is None or is_absent(node))
 
     def _busy(self, down: _Down, service: Service, rules: Sequence[UpdateRule]) -> bool:
         now = self._truth.now()
@@ -233,7 +240,7 @@ class Readiness:
             for slot_key, tasks in by_slot(
                 self._truth.view.tasks_of_service(service.id)
             ).items()
-            if any(other.wanted for other in tasks) or is_finished(tasks)
+            if any(other.wanted for other in tasks) or may_be_finished(tasks)
         }
         occupied.add(slot_key_of(task))
         return len(occupied) > min(replicas_of(held.spec) for held in recent_states)
@@ -317,11 +324,13 @@ def is_misplaced(truth: Truth, task: Task, recent_states: Sequence[ServiceState]
     node = truth.view.node(task.node_id) if task.node_id is not None else None
     if node is None:
         return True
-    for spec in (task.service_spec, *(held.spec for held in recent_states)):
-        placement = spec.task_template.placement
-        if placement is not None and first_unmet(parse_all(placement.constraints), node):
-            return True
-    return False
+    specs = (task.service_spec, *(held.spec for held in recent_states))
+    return not all(_meets(node, spec) for spec in specs)
+
+
+def _meets(node: Node, spec: ServiceSpec) -> bool:
+    placement = spec.task_template.placement
+    return placement is None or not first_unmet(parse_all(placement.constraints), node)
 
 
 def makes_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:

@@ -37,6 +37,12 @@ def imports_of(module: str) -> Iterator[str]:
                 yield from imports_of(name)
 
 
+def test_checks_of_updates_import_only_the_store_of_the_manager() -> None:
+    imported = imports_of("tests.simulation.updates")
+    of_daemons = {name for name in imported if name.startswith(("agent.", "manager."))}
+    assert {name.split(".")[1] for name in of_daemons} == {"store"}
+
+
 def test_rules_import_nothing_of_the_product() -> None:
     files = {path.stem for path in Path(__file__).with_name("rules").glob("*.py")}
     assert files == {rule.__name__.rpartition(".")[2] for rule in RULES}
