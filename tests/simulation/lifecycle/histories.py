@@ -23,6 +23,7 @@ from tests.simulation.lifecycle.project import (
     with_alias,
     with_backend,
     with_sidecar,
+    without,
 )
 from tests.simulation.lifecycle.rules.new_before_old import REPAIR
 from tests.simulation.lifecycle.run import History
@@ -130,6 +131,19 @@ async def domain_moves_to_a_proxy(owner: Owner) -> None:
 
 
 @history()
+async def domain_moves_to_a_proxy_and_its_old_service_is_updated(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(released(SITE, "web", start=3), "web", "edge", start=4))
+
+
+@history()
+async def sidecar_is_updated_and_dropped(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    await owner.deploy(file := released(file, "side", start=2))
+    await owner.deploy(without(file, "side"), "--remove-orphans")
+
+
+@history()
 async def backend_moves_to_another_network(owner: Owner) -> None:
     await owner.deploy(SHOP)
     await owner.deploy(moved_to_network(SHOP, "api", "back"))
@@ -162,6 +176,13 @@ async def backend_without_a_health_check_is_updated(owner: Owner) -> None:
     api = replace(API, has_check=False, start=3)
     await owner.deploy(file := with_backend(SITE, "web", "api", api))
     await owner.deploy(changed(file, "api", variable=1))
+
+
+@history()
+async def backend_without_a_health_check_gets_a_sidecar(owner: Owner) -> None:
+    api = replace(API, has_check=False, start=3)
+    await owner.deploy(file := with_backend(SITE, "web", "api", api))
+    await owner.deploy(with_sidecar(file, "api"))
 
 
 @history()
@@ -293,6 +314,15 @@ async def stop_while_shoal_is_stopped_on_a_node(owner: Owner) -> None:
     owner.meanwhile(owner.suffer("stopped daemons", "n2", 20))
     await asyncio.sleep(2)
     await owner.stop()
+
+
+@history(nodes=2)
+async def node_loses_power_before_the_response_check(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", node="n1"))
+    deploy = owner.meanwhile(owner.deploy(released(file, "web"), "--no-canary"))
+    await asyncio.sleep(5)
+    owner.meanwhile(owner.suffer("power cut", "n2", 30))
+    await deploy
 
 
 @history()

@@ -16,60 +16,10 @@ class Known(NamedTuple):
 
 
 KNOWN = {
-    "stopped-node-cuts-off-new-task": Known(
-        1,
-        "deploy_while_shoal_is_stopped_on_the_databases_node",
-        "A deploy replaces a working task by one that cannot reach a node without Shoal.",
-    ),
-    "missing-sidecar-not-said": Known(
-        1,
-        "owner_of_a_sidecar_gets_a_second_replica",
-        "A deploy does not say that a second replica has no sidecar.",
-    ),
-    "canary-without-sidecar": Known(
-        1,
-        "release_adds_a_sidecar",
-        "The release that adds a sidecar gets a canary without it, and fails.",
-    ),
-    "waiting-client-rolled-back": Known(
-        1,
-        "client_exits_until_its_updated_database_listens",
-        "A client is rolled back for exits while the same deploy has its database down.",
-    ),
-    "dropped-service-goes-first": Known(
+    "sidecar-listens-before-owner": Known(
         2,
-        "service_is_renamed_and_rolled_back",
-        "A renamed or dropped service is removed while requests still need it.",
-    ),
-    "old-client-loses-backend": Known(
-        2,
-        "backend_moves_to_another_network",
-        "A backend leaves its network or alias before its old clients are replaced.",
-    ),
-    "down-after-failed-deploy": Known(
-        2,
-        "renamed_service_crashes",
-        "After a failed rename, network move or change of mode, the site stays down.",
-    ),
-    "replaced-before-successor-listens": Known(
-        2,
-        "backend_without_a_health_check_is_updated",
-        "A backend without a health check is replaced as soon as the new process starts.",
-    ),
-    "old-task-gets-new-port": Known(
-        2,
-        "port_behind_a_published_one_changes",
-        "A published port leads to the new container port on old tasks.",
-    ),
-    "mode-change-not-announced": Known(
-        2,
-        "service_becomes_global",
-        "A change between replicated and global has a gap that is not announced.",
-    ),
-    "gap-not-announced": Known(
-        2,
-        "service_with_a_volume_and_a_published_port_is_updated",
-        "The gap of a service whose old task must stop first is not announced.",
+        "backend_without_a_health_check_gets_a_sidecar",
+        "A backend without a health check counts as ready once its new sidecar listens.",
     ),
     "drain-stops-all-replicas": Known(
         2,
@@ -120,5 +70,10 @@ KNOWN = {
         4,
         "seed_without_a_restart_policy_fails",
         "A job without `restart` repeats after its deploy has failed, and nobody is told.",
+    ),
+    "silent-command": Known(
+        5,
+        "node_loses_power_before_the_response_check",
+        "The response check shows nothing while its first probes wait for a silent node.",
     ),
 }

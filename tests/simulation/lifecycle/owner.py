@@ -2,16 +2,16 @@
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from math import inf
 
-from shoal.model.api.apps.deploys import AppStatus
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from tests.polling import until
 from tests.simulation import faults
-from tests.simulation.lifecycle.project import File, differences
+from tests.simulation.lifecycle.project import APP, File, differences
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     NEW_LEADER,
@@ -48,6 +48,7 @@ class Owner:
         self.file: File = {}
         self.background: list[asyncio.Task[object]] = []
         self._group = group
+        self._versions: dict[str, File] = {}
 
     def meanwhile(self, step: Coroutine[object, object, object]) -> asyncio.Task[object]:
         """Give a command in another terminal, or let a fault happen, without waiting."""
@@ -84,11 +85,7 @@ class Owner:
         return terminal.command
 
     async def rollback(self) -> Command:
-        async with self._terminal("rollback") as terminal:
-            await terminal.follow("rollback", self._request_id())
-            if terminal.verdict is not None and terminal.verdict.succeeded:
-                terminal.command.file = self._file_of(terminal.verdict.status)
-        return terminal.command
+        return await self._follow("rollback", self._request_id())
 
     async def promote(self) -> Command:
         return await self._follow("promote", {})
@@ -209,6 +206,7 @@ class Owner:
             terminal.exit(1, str(error))
         if command.exit_code is None:
             terminal.exit(0)
+        self._note_version(command)
         command.connections = list(
             self._connections(command.file if verb == "deploy" else None)
         )
@@ -230,15 +228,10 @@ class Owner:
     def _request_id(self) -> dict:
         return {"RequestId": self.rng.randbytes(8).hex()}
 
-    def _file_of(self, status: AppStatus) -> File | None:
-        """Return the newest file with the services, images and domains that a status lists."""
-        shown = {
-            service.name: (service.image.partition("@")[0], bool(service.urls))
-            for service in status.services
-        }
-        for file in reversed(self.story.files(inf)):
-            if shown == {
-                n: (f"{s.image}:{s.release}", bool(s.domain)) for n, s in file.items()
-            }:
-                return file
-        return None
+    def _note_version(self, command: Command) -> None:
+        """Remember the file of a new version; for a rollback, look it up."""
+        if found := re.search(r"rollback to version (\d+)", command.result):
+            command.file = self._versions.get(found[1])
+        found = re.match(rf"Deployed {APP} version (\d+)", command.result)
+        if found and command.file is not None:
+            self._versions[found[1]] = command.file

@@ -57,7 +57,7 @@ class Service(Program, frozen=True, kw_only=True):
     @property
     def stops_first(self) -> bool:
         """Whether its old and new task cannot run side by side."""
-        return bool(self.volume) or self.order == "stop-first"
+        return bool(self.volume or self.owner) or self.order == "stop-first"
 
 
 File = Mapping[str, Service]

@@ -156,7 +156,10 @@ class _Writer:
         file = self._with_mistake(self.sound) if rng.random() < 0.25 else self.sound
         has_data = any(service.volume for service in before.values())
         flags = ["--remove-orphans"] * (has_data or rng.random() < 0.8)
-        flags += rng.choice([[]] * 7 + [["--no-canary"]] * 2 + [["--preview"]])
+        has_new_front = any(s.domain and before.get(n, s) != s for n, s in file.items())
+        flags += rng.choice(
+            [[]] * 7 + [["--no-canary"]] * 2 + [["--preview"]] * 3 * has_new_front
+        )
         return self._owner.deploy(file, *flags, dry_run=rng.random() < 0.3)
 
     def _with_mistake(self, file: File) -> File:

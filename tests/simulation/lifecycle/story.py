@@ -57,7 +57,7 @@ class Command:
 
     Attributes:
         target: the service, node or volume that it names.
-        file: of a deploy or promotion; of a rollback, the one that its result shows, if any.
+        file: of a deploy or promotion; of a rollback, that of the version that it names.
         dry_run: the notices of `--dry-run` just before it, if the owner asked for those.
         result: its last words: the summary, and the failures or the error.
         rolled_back: the services of which it says that they were rolled back.

@@ -55,7 +55,6 @@ class Terminal:
         rng: random.Random,
     ) -> None:
         self.command = command
-        self.verdict: Verdict | None = None
         self._number = number
         self._managers = managers
         self._truth = truth
@@ -110,7 +109,7 @@ class Terminal:
         raise Unavailable("the manager has stopped responding")
 
     def _end(self, verdict: Verdict) -> None:
-        self.verdict, failures = verdict, verdict.failures
+        failures = verdict.failures
         self.command.is_held = verdict.is_held
         self.command.rolled_back = tuple(f.service for f in failures if f.rolled_back)
         reasons = (

@@ -1,4 +1,4 @@
-"""The requests of managers to agents that releases need: version, probes, traffic, volumes."""
+"""The requests of managers to agents that releases need: such as probes and traffic."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -15,7 +15,7 @@ from manager.ingress.service_probes import probe_service
 from shoal import __version__
 from shoal.common.clock import monotonic
 from shoal.model.api.apps.probes import Probe
-from shoal.model.api.routes.shoal_routes import CANARY_PROBE
+from shoal.model.api.routes.shoal_routes import CANARY_PROBE, LISTENING_PORTS
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.ingress.probes import ProbeStatuses
@@ -129,6 +129,9 @@ class AgentApis(OutsideServices):
             return 200, {"GitCommit": f"shoal-{__version__}"}
         if url.path == CANARY_PROBE.path():
             return await self._probe(self._traefiks[node], **dict(parse_qsl(url.query)))
+        for container in self._hosts[node].containers.containers.values():
+            if url.path == LISTENING_PORTS.path(id=container.state.container_id or "-"):
+                return 200, sorted(self._programs.ports(container))
         if method == "DELETE" and url.path.startswith("/volumes/"):
             if self._programs.remove_volume(node, url.path.removeprefix("/volumes/")):
                 return 200, {}

@@ -16,6 +16,7 @@ from typing_extensions import override
 from agent.engine.health.health_check import Health
 from agent.engine.tasks import port_wait
 from agent.engine.tasks.slow_starts import SlowStarts
+from agent.network.connections import listening_sockets
 from agent.network.connections.listening_sockets import Listener
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
 from agent.task_delays import report_delay
@@ -35,6 +36,7 @@ from tests.doubles.fake_controller import (
 from tests.polling import until
 from tests.simulation.hosts import Host
 from tests.simulation.releases.programs import Programs, program_of
+from tests.simulation.releases.seen import Kind
 from tests.simulation.virtual_time import VirtualClock
 
 _OF_PROGRAMS = Behaviour(prepare=0.2, start=0.05, stop=0.2)
@@ -49,7 +51,10 @@ def simulated_sockets(programs: Programs) -> Iterator[None]:
     def listeners(container: FakeContainer) -> list[Listener]:
         return [Listener(IPv4Address(0), port) for port in sorted(programs.ports(container))]
 
-    with patch.object(port_wait, "tcp_listeners", listeners):
+    with (
+        patch.object(port_wait, "tcp_listeners", listeners),
+        patch.object(listening_sockets, "tcp_listeners", listeners),
+    ):
         yield
 
 
@@ -122,11 +127,13 @@ class _ProgramController(FakeController):
             await asyncio.sleep(_PROBE_SECONDS)
             return False
         is_early = check is not None and monotonic() < run.listened + check.interval / 1e9
+        is_server = run.program.kind in (Kind.SERVER, Kind.DATABASE)
+        exposed = [f"{run.program.port}/tcp"] if is_server else []
         seen = SimpleNamespace(
             id=container.task.id,
             health=check and Health(status="healthy", is_early=is_early),
             state=SimpleNamespace(pid=container),
-            record=SimpleNamespace(config=SimpleNamespace(exposed_ports=())),
+            record=SimpleNamespace(config=SimpleNamespace(exposed_ports=exposed)),
         )
         is_slow = self._latest().may_start_slowly
         if await ports.is_over(seen, (container.address,), may_start_slowly=is_slow):

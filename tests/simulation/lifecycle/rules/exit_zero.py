@@ -133,6 +133,8 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
     has_orphans = any(old.keys() - file.keys() for old in story.files(command.began))
     if has_orphans and "--remove-orphans" not in command.flags:
         return  # an orphan may hold a port or a volume
+    if "--preview" in command.flags and not command.lines:
+        return  # not every change can have a preview
     if not is_sound(file) or not story.is_undisturbed(command):
         return
     during = [run for run in story.runs if command.began <= run.began <= command.ended]

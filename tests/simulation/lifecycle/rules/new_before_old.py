@@ -13,7 +13,7 @@ from tests.simulation.lifecycle.story import (
     announced_in,
     word,
 )
-from tests.simulation.releases.seen import Flaw, Miss, Reply, Visit
+from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply, Visit
 
 PAUSE = 5.0
 """Failed requests belong to one outage unless so many seconds lie between them."""
@@ -126,10 +126,13 @@ def _owner_has_stopped_it(outage: Outage) -> bool:
 
 
 def _owner_has_dropped_the_url(outage: Outage) -> bool:
-    """A rollback, or an earlier command that is still at work, may drop it too."""
-    files = outage.story.files(outage.began)
-    if not outage.commands("rollback", "abort"):
-        files = [files[-1], *filter(None, (c.file for c in outage.commands(*RELEASES)))]
+    """Any file since the last successful deploy or rollback may be in force, in part."""
+    commands = outage.story.commands_of(*RELEASES, until=outage.began)
+    done = [c for c in commands if c.file and c.exit_code == 0 and not c.is_held]
+    since = max((c.began for c in done if c.ended + PAUSE < outage.began), default=0)
+    files = [c.file for c in commands if c.began >= since]
+    if None in files:  # a failed rollback or an abort does not say where it has led
+        files = outage.story.files(outage.began)
     return any(all(outage.url not in s.urls for s in file.values()) for file in files)
 
 
@@ -207,7 +210,6 @@ def _kind_of(outage: Outage) -> str:
     symptoms = {
         "drain-stops-all-replicas": not outage.commands(*RELEASES, "restart")
         and story.closed_nodes(outage.began, outage.began),
-        "task-serves-without-sidecar": miss is Miss.NO_SIDECAR,
         "dropped-service-goes-first": lost not in files[-1],
         "route-moves-too-early": is_of_ingress
         and lost in files[-1]
@@ -216,6 +218,9 @@ def _kind_of(outage: Outage) -> str:
         "old-task-gets-new-port": is_of_ingress and miss is Miss.OTHER_PORT,
         "old-client-loses-backend": miss in (Miss.UNKNOWN_NAME, Miss.NO_TASK) and still_listens,
         "gap-not-announced": outage.stops_first,
+        "task-serves-without-sidecar": miss is Miss.NO_SIDECAR,
+        "sidecar-listens-before-owner": miss is Miss.NOT_LISTENING
+        and SIDECAR in outage.reply.missed.program.needs,
         "replaced-before-successor-listens": miss is Miss.NOT_LISTENING,
     }
     return next((kind for kind, fits in symptoms.items() if fits), "lost-request")
