@@ -10,6 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.agents.node_requests import remove_volume
+from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
 from manager.api.replicated_volumes import remove_replicated
@@ -138,6 +139,7 @@ class AppHandlers:
         if follower := await deployer.repeated(app, request.request_id):
             follower.email = request.email or ""
             return await roll_out(call, follower, ())
+        early = EarlyNotices(call)
         try:
             async with _noting_refusal(deployer, app):
                 _check_request(request)
@@ -146,11 +148,13 @@ class AppHandlers:
                     view = backend.operations.memory
                     copies = ImageCopies(view, backend.image_hosts, backend.agents)
                     await copies.outlast_leader(s.spec for s in intent.app.services.values())
-                rollout = await deployer.begin(intent, request.timeout)
+                rollout = await deployer.begin(intent, request.timeout, early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
         rollout.email, notices = request.email or "", intent.app.notices
-        return await roll_out(call, rollout, notices)
+        return await roll_out(call, rollout, notices, early=early)
 
     @handles(shoal_routes.APP_NOTE_FAILED_DEPLOY)
     async def note_failed_deploy(self, call: Call) -> web.StreamResponse:
@@ -167,13 +171,16 @@ class AppHandlers:
         from manager.apps.commands.deployer import UnconfirmedRisks
         from manager.apps.commands.request_check import RequestCheck
 
+        early = EarlyNotices(call)
         try:
-            rollout = await deployer.begin(intent, request.timeout)
+            rollout = await deployer.begin(intent, request.timeout, early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
         check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
         verify = partial(check.send_verified, timeout=request.timeout)
-        return await roll_out(call, rollout, intent.app.notices, verify)
+        return await roll_out(call, rollout, intent.app.notices, verify, early)
 
     @handles(shoal_routes.APP_PLAN_UPDATE)
     async def plan_update(self, call: Call) -> web.StreamResponse:
@@ -291,9 +298,11 @@ async def _noting_refusal(deployer: "Deployer", app: str) -> AsyncIterator[None]
         raise
 
 
-async def ask_to_confirm(call: Call, risks: tuple[RiskyChange, ...]) -> web.StreamResponse:
+async def ask_to_confirm(
+    call: Call, risks: tuple[RiskyChange, ...], early: EarlyNotices | None = None
+) -> web.StreamResponse:
     """Respond with the risky changes that need confirmation."""
-    stream = await call.stream("application/json")
+    stream = await (early or EarlyNotices(call)).stream()
     await stream.json(DeployEvent(unconfirmed=risks))
     return stream.response
 
@@ -303,13 +312,14 @@ async def roll_out(
     rollout: "Follower",
     notices: Iterable[str],
     verify: "Callable[[Send, Verdict], Awaitable[None]] | None" = None,
+    early: EarlyNotices | None = None,
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.
 
     If given, `verify` sends the verdict, after checking that the app responds.
     """
     # COMPAT(peer 0.3): A leader before 0.4 leaves that check out.
-    stream = await call.stream("application/json")
+    stream = await (early or EarlyNotices(call)).stream()
 
     async def send(event: DeployEvent) -> None:
         verdict = event.verdict

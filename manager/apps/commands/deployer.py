@@ -1,9 +1,10 @@
 """Makes intents of requests, and writes each intent's plan in one transaction."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 from functools import partial
+from itertools import filterfalse
 
 from msgspec.structs import replace
 
@@ -89,7 +90,7 @@ from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.version_ledger import FAILED
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
-from shoal.model.apps.warnings import warning_notices
+from shoal.model.apps.warnings import is_downtime, warning_notices
 from shoal.model.changes import Change, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
@@ -102,6 +103,8 @@ _REQUEST_ID_LENGTH = 64
 _BATCH_BYTES = 500 << 10
 _BATCH_OBJECTS = 200
 """Objects per transaction, leaving room for up to three app versions."""
+
+Announce = Callable[[str], Awaitable[None]]
 
 
 class UnconfirmedRisks(Conflict):
@@ -297,11 +300,15 @@ class Deployer:
         return Follower(self._operations, self._ask_agent, app, number) if number else None
 
     async def begin(
-        self, intent: Deploy | Edit | Rollback | ChangeSettings, patience: int
+        self,
+        intent: Deploy | Edit | Rollback | ChangeSettings,
+        patience: int,
+        announce: Announce | None = None,
     ) -> Follower:
         """Start a deploy: validate it, and store its rollout and all objects but services.
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
+        `announce` gets the notices of downtime before the first write, in the follower's place.
         """
         patience_of(patience)
         if follower := await self.repeated(intent.app.name, intent.request_id):
@@ -312,8 +319,10 @@ class Deployer:
                 f" {', '.join(intent.binds.not_uploaded)}: deploy again to upload them",
                 field="Binds",
             )
-        before, _, plan = await self._write(intent, patience)
+        before, _, plan = await self._write(intent, patience, announce)
         follower = self._follower(plan)
+        if announce is not None:
+            follower.notices = tuple(filterfalse(is_downtime, follower.notices))
         follower.volumes = await asyncio.to_thread(_volume_rows, before, plan)
         return follower
 
@@ -326,16 +335,24 @@ class Deployer:
         plan = replace(plan, notices=(*intent.app.notices, *plan.notices))
         return ScaleWatch(self._operations, self._clock, plan, timeout)
 
-    async def _write(self, intent: Intent, patience: int) -> Planned:
+    async def _write(
+        self, intent: Intent, patience: int, announce: Announce | None = None
+    ) -> Planned:
         """Plan and write an intent. Return the plan, with its unconfirmed risks."""
         planned = await self._pipeline.plan(intent)
         writer, first = self._operations.writer, planned.plan
         await writer.check_room(Group((*first.all_changes, *first.version_changes)))
+        announced: set[str] = set()
         for _ in range(len(first.objects) + ATTEMPTS):
             plan = planned.plan
             risks = unconfirmed(self._memory, plan.risks, intent.confirmed)
             if risks and intent.confirmed is not None:
                 raise UnconfirmedRisks(risks)
+            for notice in filter(is_downtime, warning_notices(plan.warnings)):
+                if announce is not None and notice not in announced:
+                    self._check_writable(planned.target)
+                    announced.add(notice)
+                    await announce(notice)
             if await uninterrupted(
                 writer.write(partial(self._next_write, planned, first, patience))
             ):
@@ -366,16 +383,20 @@ class Deployer:
             await records.rebalance(intent.app.services.keys())
             await records.pin_written_volumes()
 
-    def _next_write(
-        self, planned: Planned, first: DeployPlan, patience: int
-    ) -> tuple[Group, bool]:
-        """Return the next transaction (empty if the plan is stale) and whether it is last."""
-        (copy, target, plan), now = planned, self._clock.now()
+    def _check_writable(self, target: Target) -> None:
+        """Raise if the app's present state refuses the intent."""
         if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
         (check_no_swap if target.intent.swap else check_unlocked)(self._memory, target.app.name)
         if isinstance(target.intent, UpdateImages):
             check_update(self._memory, target.intent)
+
+    def _next_write(
+        self, planned: Planned, first: DeployPlan, patience: int
+    ) -> tuple[Group, bool]:
+        """Return the next transaction (empty if the plan is stale) and whether it is last."""
+        (copy, target, plan), now = planned, self._clock.now()
+        self._check_writable(target)
         is_of_settings = isinstance(target.intent, ChangeValues | ChangeDomains)
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)

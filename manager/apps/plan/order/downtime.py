@@ -91,9 +91,9 @@ class _Forecast:
                 )
             elif new - old:
                 yield (
-                    f"port {port} closes as soon as the update begins, while"
-                    f" {first_names(sorted(new - old), _NAMED)} may not answer yet. To avoid"
-                    " that, publish both for one deploy"
+                    f"port {port} closes as soon as the update begins, before clients can"
+                    f" change to {first_names(sorted(new - old), _NAMED)}. To avoid that,"
+                    " publish both for one deploy"
                 )
 
     def _network_gaps(self, step: ServiceStep) -> Iterator[str]:

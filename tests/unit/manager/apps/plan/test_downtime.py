@@ -172,3 +172,19 @@ async def test_review_of_one_service_announces_its_gap(shop):
     restarted = with_force_update(before.spec, 1)
     (gap,) = await update_downtime(today, before, restarted, shop.answer, now, operations.ids)
     assert gap.startswith("downtime: service web: it is unavailable until")
+
+
+@simulated
+async def test_downtime_is_announced_once_and_before_the_first_write(shop):
+    await shop.deploy(app(web=server()))
+    deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
+    document = app(site=server(networks=["new"]))
+    intent = await deployer.project(APP, DeployRequest(document=document, remove_orphans=True))
+    revision, heard = shop.memory.revision, []
+
+    async def announce(notice):
+        heard.append((notice.startswith(DOWNTIME), shop.memory.revision))
+
+    follower = await deployer.begin(intent, 0, announce)
+    assert heard == [(True, revision)]
+    assert not any(notice.startswith(DOWNTIME) for notice in follower.notices)
