@@ -27,7 +27,7 @@ from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
-from shoal.model.api.volume_backups import RestoreRequest
+from shoal.model.api.volume_backups import RestoreRequest, RestoreState
 from shoal.model.backups.recreation import (
     RECREATED,
     LostDataRequest,
@@ -68,10 +68,8 @@ class RecreationHandlers:
             return call.json(None)
         absent, cluster = await self._absent_images(), self._memory.loaded_cluster()
         view, starts = self._memory, self._starts
-        if (
-            not all(restore.has_ended for restore in view.all_keyed(AppRestore))
-            or starts.waiting
-        ):
+        restores = view.all_keyed(AppRestore)
+        if starts.waiting or any(r.state == RestoreState.RUNNING for r in restores):
             starts.judge_anew()  # any service may need one that is still to come
         return call.json(
             recreation_status(

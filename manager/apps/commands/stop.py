@@ -4,6 +4,8 @@ from collections.abc import Collection, Iterator
 from datetime import timedelta
 from functools import partial
 
+from msgspec.structs import replace
+
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.intents.selection import dependencies, named_services
@@ -20,7 +22,9 @@ from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.changes import Group, Update
+from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
@@ -132,10 +136,22 @@ class Stop:
                 await send(event)
 
     def _decide(self, chosen: Service) -> tuple[Group, bool]:
-        service = self._memory.service(chosen.id)
-        if service is None or is_stopped(self._memory, service):
+        if (service := self._memory.service(chosen.id)) is None:
             return Group(()), False
-        return Group(stopping(self._memory, service, self._clock.now()), "stopped"), True
+        kept = self._keeping_stopped(service)
+        if is_stopped(self._memory, service) and not kept:
+            return Group(()), False
+        changes = (*stopping(self._memory, service, self._clock.now()), *kept)
+        return Group(changes, "stopped"), True
+
+    def _keeping_stopped(self, service: Service) -> tuple[Change, ...]:
+        """Take over the stop of a restore, which would start the service in its turn."""
+        view, name = self._memory, service.spec.name
+        restore, check = view.keyed(AppRestore, self._app), view.keyed(RestoreCheck, self._app)
+        if restore is None or restore.has_ended or check is None or name not in check.held_back:
+            return ()
+        others = tuple(other for other in check.held_back if other != name)
+        return (Update(replace(check, held_back=others)),)
 
     def _has_stopped(self, name: str) -> bool:
         return all(

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 from datetime import timedelta
-from shlex import quote
 from typing import NamedTuple
 
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
@@ -95,8 +94,7 @@ def _wait_for_node(view: View, node: Node) -> Wait:
     return Wait(
         f"waiting for Shoal to start on node {name}",
         f"Shoal was restarted or stopped on node {name}. If it does not come back by itself,"
-        f" an admin can run `systemctl start shoal` there, or give up on its tasks with"
-        f" `shoal node drain {quote(name)}`",
+        " an admin must run `systemctl start shoal` there",
     )
 
 

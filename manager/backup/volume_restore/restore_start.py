@@ -219,6 +219,7 @@ class RestoreStart:
                 missing := missing_image(self._view, service, self._restore.created_at)
             ):
                 await self._warn(missing)
+                self._explained.add(name)
             if name not in self._explained and now >= self._watched_since[name] + _QUIET_START:
                 self._explained.add(name)
                 await self._show(f"Waiting for {name}: {detail}")
@@ -235,7 +236,8 @@ class RestoreStart:
     def _service(self, name: str) -> Service | None:
         """Return a service, unless a user has stopped or removed it."""
         service = self._view.service_named(name)
-        if name in self._held_back and name not in self._started():
+        check = check_of(self._view, self._restore)
+        if check is not None and name in check.held_back and name not in check.started:
             return service
         if service is not None and name in self._initiators:
             return None if is_stopped(self._view, service) else service

@@ -9,11 +9,14 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.state.lifecycle.expected_ports import is_ready_at_start, listening_of
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
+from manager.state.lifecycle.frozen_backends import needs
 from manager.state.lifecycle.restart_policy import may_restart
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
+from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
@@ -33,11 +36,19 @@ def counted_exits(view: View, service: Service, exited: Sequence[Task]) -> list[
 
 
 def lacked_dependency(view: View, exited: Task) -> bool:
-    """Whether a task that gets another try began while a change had a dependency down."""
-    dependencies = _dependencies(view, exited.service_spec)
-    if start_error(exited) or not any(
-        _was_down(view, d, exited.created_at) for d in dependencies
-    ):
+    """Whether a task that gets another try began while a change had a dependency down.
+
+    A service that the task names, as in a variable, counts like one in its `depends_on`.
+    """
+    spec = exited.service_spec
+    own = view.service_named(started_service(spec))
+    app = app_of(own.spec.labels) if own is not None else ""
+    if start_error(exited) or not is_deployed_app(view, app):
+        return False
+    others = (other for other in view.services_of_app(app) if other is not own)
+    down = [other for other in others if _was_down(view, other, exited.created_at)]
+    declared = _dependencies(view, spec) if down else ()
+    if not any(other in declared or needs(view, spec, other.spec) for other in down):
         return False
     slot = [
         task
@@ -62,11 +73,20 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
         return is_updating or any(task.replaces is None for task in starting)
     starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
     has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
-    if first.reported_at <= at or has_overlapped:
+    if _listens_by(view, first) <= at or has_overlapped:
         return False
     updated_at = status.completed_at if status is not None else None
     is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
     return is_of_update or first.replaces is None
+
+
+def _listens_by(view: View, running: Task) -> datetime:
+    """A task without a health check also counts as ready once the wait for its port is over."""
+    spec = running.service_spec
+    took = running.reported_at - running.created_at
+    has_waited = is_ready_at_start(spec) and bool(listening_of(view, spec).ports)
+    may_be_closed = has_waited and took >= timedelta(seconds=LISTEN_SECONDS)
+    return running.reported_at + (DEPENDENCY_START if may_be_closed else timedelta())
 
 
 def _after_first_minutes(view: View, service: Service, exited: Sequence[Task]) -> list[Task]:

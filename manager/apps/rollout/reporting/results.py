@@ -12,6 +12,8 @@ from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import image_content, is_job
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
 
 _NAMED = 5
 
@@ -57,26 +59,31 @@ def server_error_summary(view: View, rollout: AppRollout, names: Sequence[str]) 
 
 def after_server_errors(view: View, rollout: AppRollout) -> str:
     """Say what to consider before going back, and how to accept the errors."""
-    advice = (
-        "If the errors are expected, as before a migration that you run after the deploy, use"
-        " `shoal deploy --no-canary`, or set x-shoal-release: {judge: off}."
-    )
-    if not _may_have_migrated(view, rollout):
-        return advice
-    return (
-        f"This release may have migrated the data, so an earlier one may fail on it.\n{advice}"
-    )
+    lines = []
+    if _may_have_migrated(view, rollout):
+        lines.append("This release may have migrated the data, so another one may fail on it.")
+    if not rollout.is_rollback:
+        lines.append(
+            "If such errors are expected, as before a migration that you run afterwards, set"
+            " x-shoal-release: {judge: off}, or give the next deploy --no-canary."
+        )
+    return "\n".join(lines)
 
 
 def _may_have_migrated(view: View, rollout: AppRollout) -> bool:
-    """Whether the app has data, and the rollout has run a job or another image."""
+    """Whether the app has data, and the rollout has run a job or another program."""
     changed = (name for name, step in rollout.services.items() if step.action != Action.KEEP)
     return app_has_data(view, rollout.app) and any(
         is_job(service.spec)
         or service.previous_spec is None
-        or image_content(service.previous_spec) != image_content(service.spec)
+        or _program(service.previous_spec) != _program(service.spec)
         for service in filter(None, map(view.service_named, changed))
     )
+
+
+def _program(spec: ServiceSpec) -> tuple[str, ...]:
+    container = spec.task_template.container_spec or ContainerSpec()
+    return image_content(spec), *container.command, *container.args
 
 
 def _skipped(steps: Iterable[StoredStep]) -> str:

@@ -10,6 +10,7 @@ from shoal.model.backups.recreation import LostDataRequest, StartRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
 from tests.unit.manager.apps.app_cluster import EXIT, after
 from tests.unit.manager.apps.canary_cluster import report_abilities
+from tests.unit.manager.apps.test_stop_and_start import stop
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.backup.defined_apps import defined_apps, with_place
 from tests.unit.manager.backup.test_later_definitions import cluster_backup, recreated
@@ -94,6 +95,21 @@ async def test_cancelled_restore_leaves_no_service_stopped(apps) -> None:
     await apps.manager.write(*cancel_restore(apps.memory, "shop", apps.now()).changes)
     await asyncio.sleep(10)
     assert apps.cluster.running("web")
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_service_that_a_user_stops_before_its_turn_stays_stopped(fails: bool) -> None:
+    @simulated
+    async def run(apps) -> None:
+        await backed_up(apps)
+        note_starts(apps.cluster, lambda _: CRASHED if fails else None)
+        await apps.begin_restore()
+        await apps.restored(when=has_step("Starting"))
+        assert (await stop(apps.cluster, "web")).summary == "Stopped shop/web"
+        assert bool((await apps.restored()).error) == fails
+        assert is_stopped(apps.memory, apps.cluster.service("web"))
+
+    run()
 
 
 @simulated

@@ -4,6 +4,8 @@ import asyncio
 
 import pytest
 
+from manager.state.keyed_changes import put
+from shoal.model.apps.listening_ports import Listening, ListeningPorts
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import after, simulated
@@ -36,6 +38,32 @@ def test_client_that_exits_until_its_database_listens_is_not_rolled_back(more) -
         assert shop.images()["api"] == "api:2"
 
     run()
+
+
+@simulated
+async def test_client_that_only_names_its_database_is_not_rolled_back(shop) -> None:
+    def named(number: int) -> dict:
+        env = {"RELEASE": str(number), "DATABASE_URL": "postgres://db:5432/shop"}
+        return release(number, depends_on={}, environment=env)
+
+    await shop.deploy(named(1))
+    exit_until(shop, "api", lambda: shop.running("db") & {t.id for t in new_tasks()})
+
+    def new_tasks():
+        return (task for task in shop.memory.tasks() if task.spec_version == 2)
+
+    assert (await shop.deploy(named(2))).succeeded
+
+
+@simulated
+async def test_database_that_outlasts_the_wait_for_its_port_gets_more_time(shop) -> None:
+    await shop.deploy(release(1))
+    ports = {"shop_db": Listening(ports=(5432,), spec_version=2)}
+    record = ListeningPorts(id=ListeningPorts.id_for("shop"), services=ports)
+    await shop.manager.write(put(shop.memory, record))
+    began = shop.manager.clock.now()
+    exit_until(shop, "api", lambda: (shop.manager.clock.now() - began).seconds > 70)
+    assert (await shop.deploy(release(2))).succeeded
 
 
 @simulated
