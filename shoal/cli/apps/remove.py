@@ -10,7 +10,6 @@ from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.follower import Follower
 from shoal.cli.client.waiting import APP_QUIET_SECONDS
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
@@ -76,20 +75,15 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 async def _explain(client: Client, app: str) -> None:
     """Say what the removal waits for, once it takes a while."""
     await asyncio.sleep(APP_QUIET_SECONDS)
-    follower, path, said = Follower(), APP_REMOVAL_WAIT.path(app=app), set[RemovalWait]()
-    while True:
-        try:
-            wait = await follower.poll(lambda: client.get(path, RemovalWait))
-        except ClusterError:
-            # COMPAT(peer 0.6): A manager before 0.7 lacks the route. Any other error is also
-            # that of the removal, which reports it.
-            say(f"Still removing {app}: waiting for its tasks to stop")
-            return
-        if wait not in said and (wait.reason or not said):
-            said.add(wait)
-            say(f"Still removing {app}: {wait.reason or 'deleting its objects and volumes'}")
-            if wait.advice:
-                say(wait.advice)
+    try:
+        wait = await client.get(APP_REMOVAL_WAIT.path(app=app), RemovalWait)
+    except ClusterError:
+        # COMPAT(peer 0.6): A manager before 0.7 lacks the route. Any other error is also that
+        # of the removal, which reports it.
+        wait = RemovalWait(reason="waiting for its tasks to stop")
+    say(f"Still removing {app}: {wait.reason or 'deleting its objects and volumes'}")
+    if wait.advice:
+        say(wait.advice)
 
 
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
