@@ -6,7 +6,7 @@ as an app of its own. `-rP` also shows the commands' output and the visits of ro
 
 import os
 from collections.abc import Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 
 import pytest
 
@@ -51,7 +51,8 @@ def runs(
 ) -> Iterator[Runs]:
     """Start the selected edits; the slow ones first, so that all end at about the same time."""
     items = [item for item in request.session.items if item.path == request.path]
-    edits = [item.callspec.params["edit"] for item in items]
+    edits = [item.callspec.params["edit"] for item in items if hasattr(item, "callspec")]
+    edits = edits or EDITS  # only the test of all rows is selected
     pool, started = ThreadPoolExecutor(APPS_AT_ONCE), {}
     try:
         for number, edit in enumerate(sorted(edits, key=_is_quick)):
@@ -71,3 +72,9 @@ def test_edit_and_its_rollback_lose_no_request_unannounced(edit: Edit, runs: Run
         print(owner.transcript())  # noqa: T201 - pytest shows it with a failure
     if owner.faults:
         pytest.fail("\n".join(owner.faults), pytrace=False)
+
+
+def test_edits_leave_no_network_that_the_file_has_dropped(runs: Runs) -> None:
+    wait([run for _, run in runs.values()])
+    left = {name: owner.unused_networks for name, (owner, _) in runs.items()}
+    assert {name: networks for name, networks in left.items() if networks} == {}

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from string import Template
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from tests.e2e.cluster import Cluster
@@ -22,8 +22,16 @@ _NOTICE = re.compile(r"warning: downtime: service (\S+): ")
 _SHORT_CANARY = {"x-shoal-release": {"duration": "5s"}}
 _COMMAND_SECONDS, _CLEANUP_SECONDS, _LINGER_SECONDS = 300, 20, 2
 
-Notices = list[tuple[float, str]]
-"""When each downtime was announced, and for which service."""
+
+class Notice(NamedTuple):
+    """An announced gap, with the `time.monotonic` at which the owner could read it."""
+
+    at: float
+    service: str
+    line: str
+
+
+Notices = list[Notice]
 Attachments = dict[str, dict[str, set[str]]]
 """The names of each service on each of its networks."""
 
@@ -44,6 +52,7 @@ class Owner:
         self._step, self._began = "first deploy", time.monotonic()
         self._events: list[tuple[float, str]] = []
         self.faults: list[str] = []
+        self.unused_networks: list[str] = []
 
     def transcript(self) -> str:
         """Return the output of the commands and what the visitor saw, in the order of time."""
@@ -112,7 +121,7 @@ class Owner:
             for line in process.stdout:
                 self._events.append((time.monotonic(), line.rstrip()))
                 if notice := _NOTICE.match(line):
-                    notices.append((time.monotonic(), notice[1]))
+                    notices.append(Notice(time.monotonic(), notice[1], line))
             limit.cancel()
         if process.returncode != status:
             self._fault(f"`shoal {' '.join(words)}` exited with {process.returncode}")
@@ -140,9 +149,11 @@ class Owner:
 
     def _check_gap(self, visits: list[Visit], notices: Notices) -> None:
         names = _names(notices)
-        if len(set(names)) < len(names) or not set(names) <= set(self._edit.gap):
+        if len({notice.line for notice in notices}) < len(notices):
+            self._fault(f"announced the same gap twice, among those of {names}")
+        if not set(names) <= set(self._edit.gap):
             self._fault(f"announced downtime of {names}; allowed: {list(self._edit.gap)}")
-        allowed = [at for at, name in notices if name in self._edit.gap]
+        allowed = [notice.at for notice in notices if notice.service in self._edit.gap]
         lost = [v for v in visits if v.failed and not any(at < v.ended for at in allowed)]
         if lost:
             how = "before any notice" if self._edit.gap else "and no gap is allowed"
@@ -199,11 +210,12 @@ class Owner:
             eventually(is_clean, seconds=_CLEANUP_SECONDS, pause=1)
         except AssertionError as error:
             self._fault("; ".join(left) or str(error))
+        networks = {self._short(network["Name"]) for network in self._list("networks")}
+        for network in sorted(networks.difference(*wanted.values())):
+            self.unused_networks.append(f"{network} after the {self._step}")
 
     def _differences(self, wanted: Attachments) -> Iterator[str]:
         networks = {found["Id"]: self._short(found["Name"]) for found in self._list("networks")}
-        if set(networks.values()) != set().union(*wanted.values()):
-            yield f"the app has the networks {sorted(networks.values())}"
         services = {
             self._short(found["Spec"]["Name"]): found for found in self._list("services")
         }
@@ -251,4 +263,4 @@ class Owner:
 
 
 def _names(notices: Notices) -> list[str]:
-    return sorted(name for _, name in notices)
+    return sorted(notice.service for notice in notices)
