@@ -14,6 +14,7 @@ Service = dict[str, Any]
 _SERVE = r"""#!/bin/sh
 trap 'exit 0' TERM
 in_file=$(cat /run/secrets/release /etc/release 2>/dev/null)
+export NEEDS=${NEEDS:-$(cat /run/secrets/needs 2>/dev/null)}
 export PAGE="$NAME:${1:-${in_file:-$RELEASE}}"
 mkdir -p /tmp/www/api /tmp/www/cgi-bin; cd /tmp/www; echo ok >health; cp /bin/known cgi-bin
 if [ "$NEEDS" ]; then cp /bin/page cgi-bin/index.cgi; else echo $PAGE >index.html; fi
@@ -107,8 +108,8 @@ def sidecar(release: int = 1) -> Service:
     return program(release, network_mode="service:web", environment={"PORT": "9000"})
 
 
-def job(release: int = 1) -> Service:
-    return program(release, command="sleep 1", restart="no")
+def job(release: int = 1, command: str = "sleep 1") -> Service:
+    return program(release, command=command, restart="no")
 
 
 def worker() -> Service:

@@ -94,6 +94,18 @@ def with_port(port: Any, release: int = 1, name: str = "web", **keys: Any) -> Pr
     return Project({PUBLISHED: f"{name}:{release} api:1"}, api=backend(), **services)
 
 
+def with_secret_url(name: str) -> Project:
+    """Return a project in which only a secret says that `web` calls the backend."""
+    top, files = {"secrets": {"needs": {"file": "needs"}}}, {"needs": f"http://{name}/"}
+    services = {"web": frontend(needs="", secrets=["needs"]), name: program()}
+    return Project(f"web:1 {name}:1", top=top, files=files, **services)
+
+
+def with_two_sites(main: str, other: str) -> Project:
+    pages = {SITE: f"{main}:1 api:1", f"https://www.{DOMAIN}/": f"{other}:1 api:1"}
+    return app(pages, **{main: frontend(), other: frontend(domain=f"www.{DOMAIN}:80")})
+
+
 USUAL = app()
 RENAMED_WEB = Project("site:2 api:1", site=frontend(2), api=backend())
 RENAMED_API = Project("web:1 core:2", web=frontend(needs="core"), core=backend(2))
@@ -159,12 +171,33 @@ SETTINGS = [
 
 SERVICES = [
     Edit("dependency_added", USUAL, WITH_CACHE),
+    Edit(
+        "dependency_without_health_check_added",
+        USUAL,
+        app(f"{OLD} cache:1", api=backend(needs="cache"), cache=program()),
+    ),
     Edit("dependency_dropped", WITH_CACHE, USUAL, remove_orphans=True),
     Edit("worker_dropped", app(mailer=worker()), USUAL, remove_orphans=True),
     Edit("frontend_renamed", USUAL, RENAMED_WEB, remove_orphans=True),
     Edit("frontend_renamed_keeping_orphan", USUAL, RENAMED_WEB),
     Edit("backend_renamed", USUAL, RENAMED_API, remove_orphans=True, default_canary=True),
     Edit("backend_renamed_keeping_orphan", USUAL, RENAMED_API),
+    Edit(
+        "backend_renamed_in_secret",
+        with_secret_url("api"),
+        with_secret_url("core"),
+        remove_orphans=True,
+    ),
+    Edit(
+        "backend_renamed_with_old_name_as_alias",
+        USUAL,
+        Project(
+            "web:1 core:2",
+            web=frontend(depends_on=["core"]),
+            core=program(2, networks={"default": {"aliases": ["api"]}}),
+        ),
+        remove_orphans=True,
+    ),
     Edit("both_renamed", USUAL, RENAMED_BOTH, remove_orphans=True),
     Edit("both_renamed_keeping_orphans", USUAL, RENAMED_BOTH),
     Edit("backend_split", USUAL, SPLIT, remove_orphans=True),
@@ -180,6 +213,7 @@ SERVICES = [
 ROUTES = [
     Edit("domain_moved_to_proxy", USUAL, PROXIED),
     Edit("domain_moved_from_proxy", PROXIED, USUAL, remove_orphans=True),
+    Edit("domains_swapped", with_two_sites("web", "blog"), with_two_sites("blog", "web")),
     Edit(
         "domain_added",
         USUAL,
@@ -269,6 +303,16 @@ COMBINATIONS = [
         remove_orphans=True,
     ),
     Edit(
+        "proxy_with_new_network",
+        USUAL,
+        app(
+            f"proxy:1 {NEW}",
+            proxy=frontend(needs="web", depends_on={"web": {"condition": "service_healthy"}}),
+            web=backend(2, "api", networks=BOTH_NETWORKS),
+            api=backend(2, networks=BACK),
+        ),
+    ),
+    Edit(
         "proxy_with_new_port_and_network",
         USUAL,
         app(
@@ -308,6 +352,19 @@ UNFINISHED = [
         app(web=frontend(command=CRASH, deploy=GLOBAL)),
         gap=("web",),
         outcome=Outcome.FAILED,
+    ),
+    Edit(
+        "failing_migration",
+        USUAL,
+        app(api=backend(2, depends_on=AFTER_JOB), migrate=job(2, CRASH)),
+        outcome=Outcome.FAILED,
+    ),
+    Edit(
+        "preview_with_renamed_backend",
+        USUAL,
+        RENAMED_API,
+        remove_orphans=True,
+        outcome=Outcome.HELD,
     ),
     Edit("preview_held", USUAL, app(NEW_WEB, web=frontend(2)), outcome=Outcome.HELD),
     Edit("preview_with_network_split", USUAL, API_IN_BACK, outcome=Outcome.PROMOTED),
