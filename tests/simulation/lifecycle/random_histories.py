@@ -132,7 +132,8 @@ class _Writer:
             return rng.choice((owner.start, owner.start, self._deploy, self._start_empty))()
         if closed and rng.random() < 0.4:
             return owner.activate(closed[0])
-        if rng.random() < 0.6:
+        is_migrating = any(work.ended > now for _, work in story.works())
+        if rng.random() < (0.25 if is_migrating else 0.6):
             return self._deploy()
         name = rng.choice([n for n, s in self.sound.items() if s.kind is not Kind.JOB])
         steps: list[Callable[[], Step]] = [owner.rollback] * 4
@@ -150,6 +151,11 @@ class _Writer:
 
     def _deploy(self) -> Step:
         rng, before = self._rng, self.sound
+        migrating = [n for n, s in before.items() if s.work and s.kind is not Kind.DATABASE]
+        if migrating and rng.random() < 0.4:
+            self._number += 1
+            name, seconds = rng.choice(migrating), rng.choice((2, 25))
+            self.sound = released(before, name, release=self._number, work=seconds)
         for _ in range(rng.choice((1, 1, 2))):
             self._number += 1
             self.sound = rng.choice(list(self._edits(self.sound)))
@@ -179,12 +185,7 @@ class _Writer:
         rng, number = self._rng, self._number
         name = rng.choice(list(file))
         service = file[name]
-        slow = (
-            rng.choice((2, 2, 20))
-            if service.work and service.kind is not Kind.DATABASE
-            else service.work
-        )
-        yield from [released(file, name, release=number, work=slow)] * 2
+        yield from [released(file, name, release=number)] * 2
         yield changed(file, name, variable=number)
         if service.kind is Kind.JOB:
             return

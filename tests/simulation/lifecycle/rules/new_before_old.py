@@ -5,7 +5,6 @@ from dataclasses import dataclass
 
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
-    RECOVERY,
     RELEASES,
     Command,
     Failure,
@@ -59,11 +58,16 @@ class Outage:
 
     @property
     def services(self) -> set[str]:
-        """The services that took part in the URL's requests before, or do so now."""
-        runs = (*self.before.path, *self.reply.path)
-        file = self.story.files(self.began)[-1]
-        named = (n for n, s in file.items() if self.url in s.urls or self.reply.name == n)
-        return {self.lost, *named, *(run.service for run in runs)}
+        """The services that may be named for it: the lost one, and any that takes its place.
+
+        A client counts too if it has lost its sidecar, or its network with the lost service.
+        """
+        file, name = self.story.files(self.began)[-1], self.reply.name
+        if not self.reply.path:
+            return {self.lost, *(n for n, service in file.items() if self.url in service.urls)}
+        successors = (n for n, service in file.items() if name and name in (n, service.alias))
+        is_of_client = self.reply.miss in (Miss.UNKNOWN_NAME, Miss.NO_SIDECAR)
+        return {self.lost, *successors, *[self.reply.path[-1].service] * is_of_client}
 
     @property
     def stops_first(self) -> bool:
@@ -175,13 +179,15 @@ def _restart_must_stop_first(outage: Outage) -> bool:
 
 def _task_cannot_leave_its_node(outage: Outage) -> bool:
     """A drain stops tasks that cannot move, and moves a single stop-first task with a gap."""
-    story = outage.story
-    closed = story.closed_nodes(outage.began - RECOVERY, outage.began)
-    runs = [r for r in story.runs_of(outage.lost) if r.runs_at(outage.began - PAUSE)]
-    is_pinned = story.ever(outage.lost, outage.began, lambda s: s.volume or s.node)
-    has_nowhere_to_go = len(story.closed_nodes(outage.began, outage.began)) == story.nodes
+    story, began = outage.story, outage.began
+    closed = story.closed_nodes(began - AFTERWARDS, began)
+    drained = {command.target for command in story.commands_of("drain", until=began)} & closed
+    runs = [run for run in story.runs_of(outage.lost) if run.runs_at(began - PAUSE)]
+    is_pinned = story.ever(outage.lost, began, lambda s: s.volume or s.node)
+    has_nowhere_to_go = len(story.closed_nodes(began, began)) == story.nodes
     is_single = outage.stops_first and len(runs) <= 1
-    return bool(closed) and (is_pinned or has_nowhere_to_go or is_single)
+    is_affected = any(run.node in drained for run in runs)
+    return is_affected and (is_pinned or has_nowhere_to_go or is_single)
 
 
 EXCUSES = (
