@@ -144,6 +144,12 @@ async def sidecar_is_updated_and_dropped(owner: Owner) -> None:
 
 
 @history()
+async def owner_of_a_sidecar_is_renamed(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SHOP, "api"))
+    await owner.deploy(renamed(file, "api", "backend"), "--remove-orphans")
+
+
+@history()
 async def backend_moves_to_another_network(owner: Owner) -> None:
     await owner.deploy(SHOP)
     await owner.deploy(moved_to_network(SHOP, "api", "back"))
@@ -273,6 +279,14 @@ async def daemons_crash_under_a_job(owner: Owner) -> None:
     await owner.sees(lambda: owner.story.runs)
     await owner.activate("n1")
     await owner.suffer("crashed daemons", "n2", 40)
+
+
+@history()
+async def deploy_supersedes_a_running_job(owner: Owner) -> None:
+    worker = replace(WORKER, depends_on={"job": COMPLETED})
+    owner.meanwhile(owner.deploy(file := {"job": replace(JOB, work=60), "worker": worker}))
+    await asyncio.sleep(5)
+    await owner.deploy(released(file, "job", work=1))
 
 
 @history()

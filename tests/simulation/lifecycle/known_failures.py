@@ -16,6 +16,11 @@ class Known(NamedTuple):
 
 
 KNOWN = {
+    "old-owner-loses-sidecar": Known(
+        2,
+        "owner_of_a_sidecar_is_renamed",
+        "A sidecar leaves its renamed owner while that still serves, and no gap is announced.",
+    ),
     "sidecar-listens-before-owner": Known(
         2,
         "backend_without_a_health_check_gets_a_sidecar",
@@ -50,6 +55,11 @@ KNOWN = {
         4,
         "daemons_crash_under_a_job",
         "A job starts again while its first run goes on, on a host that answers.",
+    ),
+    "job-starts-while-old-run-stops": Known(
+        4,
+        "deploy_supersedes_a_running_job",
+        "A deploy starts a changed job before the run that it replaces has stopped.",
     ),
     "failed-cron-run-repeats": Known(
         4,

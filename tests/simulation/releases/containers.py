@@ -39,7 +39,6 @@ from tests.simulation.releases.programs import Programs, program_of
 from tests.simulation.releases.seen import Kind
 from tests.simulation.virtual_time import VirtualClock
 
-_OF_PROGRAMS = Behaviour(prepare=0.2, start=0.05, stop=0.2)
 _PROBE_SECONDS = 0.25
 _OWNER_GONE = "it shared a namespace with a container that has stopped"
 
@@ -89,9 +88,10 @@ class Containers(FakeHost):
 
     @override
     def make(self, task: AssignedTask) -> FakeController:
-        if program_of(task) is None:
+        if (program := program_of(task)) is None:
             return super().make(task)
-        return _ProgramController(self, task, _OF_PROGRAMS, self._clock)
+        times = Behaviour(prepare=0.2, start=0.05, stop=1 if program.kind is Kind.JOB else 0.2)
+        return _ProgramController(self, task, times, self._clock)
 
 
 class _ProgramController(FakeController):

@@ -159,13 +159,13 @@ def _only_successor_is_broken(outage: Outage) -> bool:
 
 
 def _new_backend_is_starting(outage: Outage) -> bool:
-    """As in Compose, a service with no health check and no predecessor counts as started."""
+    """As in Compose, a task with no health check and no predecessor counts as started."""
     run = outage.reply.missed
     if outage.reply.miss is not Miss.NOT_LISTENING or not outage.reply.name or run.has_check:
         return False
-    return not any(
-        old.listens_at(run.began - PAUSE) for old in outage.story.runs_of(run.service)
-    )
+    others = (old for old in outage.story.runs_of(run.service) if old.slot == run.slot)
+    of_slot = (old for old in others if old.slot or old.node == run.node)
+    return not any(old.listened < run.began < old.ended + PAUSE for old in of_slot)
 
 
 def _sidecar_is_not_scaled(outage: Outage) -> bool:
@@ -223,6 +223,8 @@ def _kind_of(outage: Outage) -> str:
         "mode-change-not-announced": len(modes) > 1,
         "old-task-gets-new-port": is_of_ingress and miss is Miss.OTHER_PORT,
         "old-client-loses-backend": miss in (Miss.UNKNOWN_NAME, Miss.NO_TASK) and still_listens,
+        "old-owner-loses-sidecar": miss is Miss.NO_SIDECAR
+        and outage.reply.path[-1].service not in files[-1],
         "gap-not-announced": outage.stops_first,
         "task-serves-without-sidecar": miss is Miss.NO_SIDECAR,
         "sidecar-listens-before-owner": miss is Miss.NOT_LISTENING

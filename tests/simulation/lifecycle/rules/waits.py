@@ -28,7 +28,7 @@ def _wrong_ports(story: Story, command: Command) -> Iterator[Failure]:
         service, due = command.file.get(run.service), run.listened + SILENCE
         is_own = service and service.domain and service.release == run.program.release
         if is_own and run.program.flaw is Flaw.WRONG_PORT and command.began < run.began:
-            is_waiting = due < min(run.ended, command.ended, story.ended)
+            is_waiting = not run.has_check and due < min(run.ended, command.ended, story.ended)
             is_named = command.says(rf"\b{run.port}\b|bad gateway", until=due)
             if is_waiting and not is_named and not story.has_broken_node(run.began, due):
                 sentence = f"`{command}` does not say that {run} listens on {run.port}"
