@@ -12,6 +12,7 @@ from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import Phase
+from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
 
@@ -107,22 +108,28 @@ class Removals:
 
     def _report_cut_off(self, own: ServiceDecider) -> None:
         """Say if a client stays at its old version, which cannot reach the service any more."""
-        order, service = own.step.order, own.service
-        if not order.cuts_off or service is None:
+        order, service, stored = own.step.order, own.service, self._at.rollout.stored
+        if not order.cuts_off or stored is None:
             return
-        if aliases_of(service.spec) != aliases_of(own.step.spec):
-            return  # it was not written, or was rolled back
-        failed = [name for name in order.cuts_off if self._services[name].phase is Phase.FAILED]
-        for name in failed:
-            app = self._at.rollout.stored.app if self._at.rollout.stored else ""
-            self._warn(
-                f"the old version of {self._services[name].name} cannot reach {own.name},"
-                " which has its new networks and is not rolled back by itself. Deploy a"
-                f" correction, or run `shoal rollback {app}`"
-            )
+        if own.is_removal and service is None:
+            fate = "was removed"
+        elif service and not own.is_removal and _has_networks_of(service.spec, own.step.spec):
+            fate = "has its new networks"
+        else:
+            return  # it was not changed, or was rolled back
+        for client in map(self._services.__getitem__, order.cuts_off):
+            if client.phase is Phase.FAILED and not client.is_removal:
+                self._warn(
+                    f"the old version of {client.name} cannot reach {own.name}, which {fate}."
+                    f" Deploy a correction, or run `shoal rollback {stored.app}`"
+                )
 
     def _warn(self, warning: str) -> None:
         self._at.notices.extend(warning_notices([warning]))
 
     def _listed(self, names: Iterable[str]) -> str:
         return first_names([self._services[name].name for name in names], _NAMED)
+
+
+def _has_networks_of(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    return aliases_of(spec) == aliases_of(other)

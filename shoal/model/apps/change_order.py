@@ -22,7 +22,8 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
         stays: it is dropped, but removed only after the clients.
         kept: the networks and aliases that its new spec drops, and that it keeps meanwhile.
         keeps_earlier: the rollout leaves out possible clients of what an earlier one has kept.
-        cuts_off: the clients that lose a network to it, which it cannot keep.
+        cuts_off: the clients that lose it, because it goes first or cannot keep a network.
+        is_final: an abort does not roll it back, because its old version has lost a backend.
         old_spec: of a service that changes its mode; a failure restores it.
     """
 
@@ -33,6 +34,7 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     kept: NamesByNetwork = {}
     keeps_earlier: bool = False
     cuts_off: tuple[str, ...] = ()
+    is_final: bool = False
     old_spec: ServiceSpec | None = None
 
 

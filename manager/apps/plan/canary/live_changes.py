@@ -66,6 +66,8 @@ def is_undone_by_abort(view: View, step: ServiceStep) -> bool:
     """
     if step.action is not Action.UPDATE or step.before is None or is_job(step.spec):
         return False
+    if step.order.is_final:
+        return False
     before = step.before.spec  # before its build, an updated service has an equal spec
     if before != step.spec and is_same_spec(before, step.spec):
         return False

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.apps.plan.canary.live_changes import with_dependencies
 from manager.apps.plan.order.change import AppChange, Circumstances, names_on
 from manager.apps.plan.order.conflicts import Conflicts
 from manager.apps.plan.order.stop_first import keeps_data, why_all_stop
@@ -37,6 +38,7 @@ from shoal.model.rollouts import Phase, StepState
 from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction
+from shoal.model.volumes.data_mounts import data_mounts
 
 _MAX_CUT_OFF = 32
 
@@ -88,9 +90,25 @@ class Drops:
             return
         if is_server and conflicts:
             self.first[name] = next(iter(conflicts.values()))
+            self._cut_off_callers(dropped)
         for other, step in change.steps.items():
             if other in conflicts or step.action is Action.CREATE:
                 self._set(other, awaits_removals=True)
+
+    def _cut_off_callers(self, dropped: ServiceStep) -> None:
+        """Note whose old version calls a dropped service that goes first.
+
+        A hold defers removals, except where it needs the service that gets the data.
+        """
+        change, name = self._change, dropped.spec.name
+        callers = {service.spec.name for service in change.present_callers.get(name, ())}
+        clients = sorted(callers & change.old_clients.keys())
+        self._set(name, cuts_off=tuple(clients[:_MAX_CUT_OFF]))
+        data = set(data_mounts(dropped.spec).values())
+        heirs = {n for n, step in change.steps.items() if data.intersection(step.new_storage)}
+        for client in clients if heirs else ():
+            if not heirs.isdisjoint(with_dependencies(change.steps, [client])):
+                self._set(client, is_final=True)
 
     def _clients_of(self, dropped: ServiceStep) -> set[str]:
         """Return the services whose old tasks reach a dropped one, and its successors."""

@@ -391,3 +391,28 @@ def test_dropped_sidecar_stays_for_its_old_owner_unless_the_new_one_needs_its_po
         assert names(shop) == {"web"}
 
     run()
+
+
+def with_database(name, image="api"):
+    api = {"image": image, "environment": {"NEEDS": f"http://{name}/"}}
+    web = frontend(image=name, depends_on={"api": {"condition": "service_started"}})
+    return app(web=web, api=api, **{name: {"image": "db", "volumes": volume()}})
+
+
+@with_canaries
+async def test_abort_does_not_roll_a_client_back_to_a_database_that_was_renamed(cluster):
+    shop = cluster.shop
+    visitors = await visited(shop, with_database("db"))
+    preview = CanaryOptions(preview=True)
+    assert (await shop.deploy(with_database("store"), canary=preview, **REMOVING)).is_held
+    assert "`shoal abort` rolls it back" not in shop.notices
+    await cluster.decide("abort")
+    assert not visitors.faults()
+
+
+@with_canaries
+async def test_failed_client_of_a_renamed_database_is_said_to_be_cut_off(cluster):
+    shop = cluster.shop
+    await shop.deploy(with_database("db"))
+    assert not (await shop.deploy(with_database("store", "crash"), **REMOVING)).succeeded
+    assert "the old version of api cannot reach db, which was removed" in shop.notices
