@@ -1283,10 +1283,12 @@ class RoutedPorts(_message.Message):
     LISTENS_WITHIN_FIELD_NUMBER: _builtins.int
     EXPECTED_FIELD_NUMBER: _builtins.int
     EXPECTED_WITHIN_FIELD_NUMBER: _builtins.int
+    SHARES_NETWORK_FIELD_NUMBER: _builtins.int
     host_address: _builtins.str
     in_update: _builtins.bool
     listens_within: _builtins.int
     expected_within: _builtins.int
+    shares_network: _builtins.bool
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -1300,10 +1302,11 @@ class RoutedPorts(_message.Message):
         listens_within: _builtins.int = ...,
         expected: _abc.Iterable[_builtins.int] | None = ...,
         expected_within: _builtins.int = ...,
+        shares_network: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "expected_within", b"expected_within", "host_address", b"host_address", "in_update", b"in_update", "listens_within", b"listens_within", "ports", b"ports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "expected_within", b"expected_within", "host_address", b"host_address", "in_update", b"in_update", "listens_within", b"listens_within", "ports", b"ports", "shares_network", b"shares_network"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

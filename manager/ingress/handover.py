@@ -2,7 +2,7 @@
 
 A domain keeps its old routes until the services that take them are ready. It returns to them if
 a taker fails before its spec has worked. After that, the labels decide again, except that an
-orphan loses the routes which a service of the project has too.
+orphan loses for good the routes which a service of the project has taken.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -54,9 +54,7 @@ def holds_route(view: View, service: Service) -> bool:
 
 def takes_route(view: View, service: Service) -> bool:
     """Whether the service gets a route of another one as soon as its tasks are ready."""
-    record = app_routes(view, app_of(service.spec.labels))
-    takers = (taker for one in (record.handovers if record else ()) for taker in one.takers)
-    return any(taker.service == service.spec.name for taker in takers)
+    return bool(route_givers(view, service.spec.name, app_of(service.spec.labels)))
 
 
 def app_routes(view: View, app: str) -> AppRoutes | None:
@@ -72,8 +70,23 @@ def app_name(record: AppRoutes) -> str:
     return record.id.partition("/")[2]
 
 
-def orphans_of(record: AppRoutes | None) -> tuple[str, ...]:
-    return record.orphans.get(record.app_version, ()) if record is not None else ()
+def orphans_of(record: AppRoutes | None, version: int = 0) -> tuple[str, ...]:
+    """Return the orphans of a version; by default, of the newest rollout's."""
+    if record is None:
+        return ()
+    earlier = [n for n in record.orphans if n <= (version or record.app_version)]
+    return record.orphans[max(earlier)] if earlier else ()
+
+
+def route_givers(view: View, service: str, app: str) -> set[str]:
+    """Return the services whose routes a service takes."""
+    record = app_routes(view, app)
+    return {
+        holder.service
+        for handover in (record.handovers if record else ())
+        if any(taker.service == service for taker in handover.takers)
+        for holder in handover.holders
+    }
 
 
 def kept_labels(view: View, service: Service) -> list[KeptLabels]:
@@ -194,8 +207,8 @@ def routes_in_effect(view: View, services: Iterable[Service], app: str) -> dict[
         return routes
     own = {name: targets_of(found) for name, found in routes.items()}
     waiting = waiting_handovers(view, record)
-    lost = outranked(own, orphans_of(record))
-    lost -= {claim for claim in lost if any(claim.target[0] == h.domain for h in waiting)}
+    lost = {Claim(name, target) for name, target in record.lost if name in own}
+    lost -= {Claim(holder.service, holder.target) for h in waiting for holder in h.holders}
     kept: dict[tuple[str, int], set[RouteTarget]] = {}
     for handover in waiting:
         holding = []
@@ -213,14 +226,6 @@ def routes_in_effect(view: View, services: Iterable[Service], app: str) -> dict[
         earlier = routes_of(_labelled(by_name[name], record.labels[position]))
         routes[name] = _with_kept(routes[name], earlier, targets)
     return routes
-
-
-def outranked(
-    targets: Mapping[str, Collection[RouteTarget]], orphans: Collection[str]
-) -> set[Claim]:
-    """Return the orphans' claims to routes that a service of the project has too."""
-    taken = {target for name in targets if name not in orphans for target in targets[name]}
-    return {Claim(name, t) for name in orphans for t in targets.get(name, ()) if t in taken}
 
 
 def _withheld(

@@ -11,7 +11,7 @@ from manager.ingress.handover import (
     best_claims,
     covers,
     is_over,
-    outranked,
+    orphans_of,
     routes_in_effect,
     targets_of,
 )
@@ -59,19 +59,29 @@ def handing_over(
     for handover in earlier.handovers if earlier and not is_whole else ():
         if not any(plan.has_claim(taker) for taker in handover.takers):
             handovers.setdefault(handover.domain, handover)
-    stored = view.keyed(AppRoutes, version.app)
-    by_version = {
-        number: names
-        for number, names in (stored.orphans if stored else {}).items()
-        if view.keyed(AppVersion, f"{version.app}/{number}") is not None
-    } | {version.number: plan.orphans}
     record = AppRoutes(
         id=AppRoutes.id_for(version.app),
         app_version=version.number,
-        orphans={number: names for number, names in by_version.items() if names},
+        orphans=_with_orphans(view, version, plan.orphans),
+        lost=tuple((claim.service, claim.target) for claim in sorted(plan.lost)),
         labels=tuple(plan.labels),
     )
     return _storing(view, record, handovers.values())
+
+
+def _with_orphans(
+    view: View, version: AppVersion, names: tuple[str, ...]
+) -> dict[int, tuple[str, ...]]:
+    """Return the orphans of the kept versions, with an entry only where they change."""
+    stored = view.keyed(AppRoutes, version.app)
+    earlier = (kept.number for kept in view.all_keyed(AppVersion, version.app))
+    changes: dict[int, tuple[str, ...]] = {}
+    last: tuple[str, ...] = ()
+    for number in sorted({*earlier, version.number}):
+        own = names if number == version.number else orphans_of(stored, number)
+        if own != last:
+            changes[number] = last = own
+    return changes
 
 
 class _HandoverPlan:
@@ -79,6 +89,7 @@ class _HandoverPlan:
 
     Attributes:
         labels: those of the stored record, and then the ones that new handovers keep.
+        lost: the dropped services' claims that a service of the project has, or once had.
     """
 
     def __init__(
@@ -98,10 +109,18 @@ class _HandoverPlan:
         self._now = _claims({name: targets_of(routes) for name, routes in serving.items()})
         specs = {name: spec for name, spec in {**present, **written}.items() if spec}
         wanted = {name: targets_of(routes_of(spec)) for name, spec in specs.items()}
-        self._after = _claims(wanted) - outranked(wanted, orphans)
         dropped = {*orphans, *(present.keys() - specs.keys())}
-        self.orphans = tuple(sorted(name for name in dropped if self._own.get(name)))
+        routed = (name for name in dropped if self._own.get(name) or wanted.get(name))
+        self.orphans = tuple(sorted(routed))
         record = app_routes(view, app)
+        taken = {target for name in wanted.keys() - dropped for target in wanted[name]}
+        earlier = set(record.lost if record else ())
+        self.lost = {
+            claim
+            for claim in _claims(self._own) | _claims(wanted)
+            if claim.service in dropped and (claim.target in taken or claim in earlier)
+        }
+        self._after = _claims(wanted) - self.lost
         self.labels = list(record.labels if record else ())
         self._kept = {
             Claim(holder.service, holder.target): holder.kept

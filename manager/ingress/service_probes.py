@@ -24,6 +24,7 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID
@@ -68,9 +69,14 @@ class ProbeTarget(NamedTuple):
 
 async def probe_service(view: View, clock: Clock, service: Service) -> list[Probe]:
     """Probe all URLs and ports, after waiting for a changed route to take effect."""
-    before = service.previous_spec
-    if before is not None and routes_of(before) != routes_of(service.spec):
-        age = (clock.now() - service.updated_at).total_seconds()
+    app = app_of(service.spec.labels)
+    changes = [  # another service's change can hand a route over
+        one.updated_at
+        for one in (service, *(view.services_of_app(app) if app else ()))
+        if one.previous_spec is not None and routes_of(one.previous_spec) != routes_of(one.spec)
+    ]
+    if changes:
+        age = (clock.now() - max(changes)).total_seconds()
         await asyncio.sleep(min(max(_ROUTE_SECONDS - age, 0), _ROUTE_SECONDS))
     targets = list(_targets(view, service))
     probes = await run_all(probe(target) for target in targets)

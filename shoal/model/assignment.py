@@ -41,6 +41,7 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         listens_within: without `ports` or a health check, the seconds to wait for any port.
         expected: the ports that its predecessor listened on, or that it declares. Without a
             health check, the task waits for them for at most `expected_within` seconds.
+        shares_network: another port may be a sidecar's or owner's, and does not end that wait.
     """
 
     ports: tuple[int, ...] = ()
@@ -50,6 +51,7 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     # COMPAT(peer 0.6): Agents before 0.7 know only `listens_within`; later ones prefer these.
     expected: tuple[int, ...] = ()
     expected_within: int = 0
+    shares_network: bool = False
 
 
 class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -27,6 +27,8 @@ _SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
 _LISTING_PAUSE = 0.1
 """Listing sockets costs far more than connecting to one."""
 _SILENT_SECONDS = 3.0
+_EXIT_SECONDS = 1.0
+"""A container that exits at once may lose its IP address before its exit is recorded."""
 _FURTHER_PORTS_SECONDS = 20.0
 """Timeout for the other ports once one routed port is open; a route may be unused."""
 _LIMITS = {
@@ -74,10 +76,10 @@ class PortWait:
         IP addresses; without any, the ingress cannot reach it.
         """
         routed = self._routed()
-        if routed is not None and routed.expected_within:
-            return await self._has_expected_ports(container, routed)
-        if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
-            return True
+        if routed is None or routed.expected_within:
+            return routed is None or await self._has_expected_ports(container, routed)
+        if not (address := routed.host_address or next(iter(addresses), "")):
+            return self._now() - self._began >= _EXIT_SECONDS
         ports = {_resolved(port, container) for port in routed.ports} - {0}
         age, health = self._now() - self._began, container.health
         if health is None and age < routed.listens_within:
@@ -118,7 +120,8 @@ class PortWait:
         self._shortest_pause = _LISTING_PAUSE
         found = await asyncio.to_thread(open_ports, container.state.pid)
         found &= lasting_ports(found | expected)
-        if found and not found < expected:
+        has_other = not (routed.shares_network or found <= expected)
+        if has_other or (expected and expected <= found):
             return True
         if age >= routed.expected_within:
             _log.info("task runs without its expected ports", container=container.id)

@@ -131,8 +131,7 @@ def moving_routes(
             or not needs_admin(operations.checks, view, service.spec)
         )
     elif target.restores:
-        record = view.keyed(AppRoutes, app)
-        orphans = record.orphans.get(target.restores, ()) if record else ()
+        orphans = orphans_of(view.keyed(AppRoutes, app), target.restores)
     written = {
         s.spec.name: None if s.action is Action.REMOVE else s.spec for s in plan.services
     }

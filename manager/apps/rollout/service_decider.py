@@ -22,6 +22,7 @@ from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.verdict.verdict import new_watch
+from manager.ingress.handover import route_givers
 from manager.orchestration.tasks.readiness import Readiness, finished_run, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unreachable
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
@@ -38,10 +39,11 @@ from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import WAKE_SECONDS, mode_of, update_rule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
+from shoal.model.objects import Service
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
@@ -239,7 +241,7 @@ class ServiceDecider:
             return False
         if self.phase is Phase.WAITING and not self._may_begin(others, running_peers):
             return False
-        if self.phase is Phase.WAITING and self._would_be_cut_off():
+        if self.phase is Phase.WAITING and self._would_be_cut_off(others):
             return False
         needed = (others[wait.service] for wait in self._planned.depends_on if wait.required)
         failed = next((other for other in needed if other.failure is not None), None)
@@ -253,32 +255,36 @@ class ServiceDecider:
             self._at.notices.extend(filter(None, [standing.notice]))
             self.state = standing.state
             self.timers = replace(self.timers, is_cleared=self.phase is Phase.WAITING)
-            return self.phase is Phase.WAITING and self._may_begin(others, running_peers)
+            is_free = self.phase is Phase.WAITING and self._may_begin(others, running_peers)
+            return is_free and not self._would_be_cut_off(others)
         return self.phase is Phase.WAITING
 
-    def _would_be_cut_off(self) -> bool:
-        """Keep the old tasks while only they can reach a backend. A rollback never waits."""
-        stored, service, spec, alarm = (
-            self._stored,
-            self.service,
-            self.step.spec,
-            self._at.alarm,
+    def _replaced(self, others: Peers) -> list[Service]:
+        """Return the services whose work this one's new tasks may take over."""
+        if self.service is not None:
+            is_same = self.is_removal or has_same_tasks(self.service.spec, self.step.spec)
+            return [] if is_same else [self.service]
+        spec = self.step.spec
+        givers = map(
+            self._view.service_named, route_givers(self._view, spec.name, app_of(spec.labels))
         )
-        backend = None
-        if (
-            stored
-            and not stored.is_rollback
-            and service
-            and not has_same_tasks(service.spec, spec)
-        ):
-            backend = backend_lost_by_update(self._view, service, spec)
+        dropped = (other.service for other in others.values() if other.is_removal)
+        return [] if self.is_removal else list(filter(None, (*givers, *dropped)))
+
+    def _would_be_cut_off(self, others: Peers) -> bool:
+        """Keep the old tasks while only they can reach a backend. A rollback never waits."""
+        if self._stored is None or self._stored.is_rollback:
+            return False
+        spec, alarm = self.step.spec, self._at.alarm
+        replaced = self._replaced(others)
+        backend = backend_lost_by_update(self._view, replaced, spec) if replaced else None
         since = (self.timers.cut_off_since or alarm.now) if backend else None
         self.timers = replace(self.timers, cut_off_since=since)
         if backend is None or since is None:
             return False
         node = backend.node.name
         cause = f"new tasks cannot reach {short_name(backend.task.service_spec)}"
-        remedy = "an admin starts it there with `systemctl restart shoal`"
+        remedy = "an admin can run `systemctl start shoal` there"
         if alarm.expired(since, self._at.rollout.timeout or update_rule(spec).deadline):
             self.fail(Trouble(f"{cause} while Shoal does not run on node {node}; {remedy}"))
         else:

@@ -7,7 +7,10 @@ release may stop listening on purpose.
 from collections.abc import Iterator
 from datetime import timedelta
 
+from msgspec.structs import replace
+
 from manager.state.serving import is_deployed_app, is_on_down_node
+from manager.state.sidecars import network_sidecars
 from manager.state.view import View, creation_order
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.listening_ports import LISTEN_SECONDS, Listening, ListeningPorts
@@ -19,6 +22,7 @@ from shoal.model.defaults import is_job, is_on_host_network, update_rule
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
+from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateState
 
@@ -50,13 +54,13 @@ def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | No
         return None
     known, is_asking = listening_of(view, service.spec), task_to_ask(view, service, task)
     seconds = _wait_seconds(view, service)
+    is_shared = bool(network_owner(service.spec) or network_sidecars(view, service.spec.name))
+    wait = RoutedPorts(expected_within=seconds, shares_network=is_shared)
     if known.ports and (known.is_new or _takes_over(view, service, task)):
         # COMPAT(peer 0.6): An agent before 0.7 can only wait for any port.
         any_port = 0 if IMAGE_PORT in known.ports else seconds
-        return RoutedPorts(
-            expected=known.ports, expected_within=seconds, listens_within=any_port
-        )
-    return RoutedPorts(expected_within=min(seconds, _ANSWER_SECONDS)) if is_asking else None
+        return replace(wait, expected=known.ports, listens_within=any_port)
+    return replace(wait, expected_within=min(seconds, _ANSWER_SECONDS)) if is_asking else None
 
 
 def task_to_ask(view: View, service: Service, task: Task) -> Task | None:

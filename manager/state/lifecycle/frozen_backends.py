@@ -4,11 +4,12 @@ Containers keep running without their agent, but nobody tells that node's kernel
 addresses. So it answers only the tasks that it knew when it lost its session.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.sidecars import network_sidecars
 from manager.state.view import View
 from shoal.model.apps.members.settings import (
     config_setting,
@@ -61,24 +62,29 @@ def frozen_backends(view: View, tasks: Iterable[Task]) -> Iterator[FrozenBackend
 
 
 def backend_lost_by_update(
-    view: View, service: Service, spec: ServiceSpec
+    view: View, replaced: Sequence[Service], spec: ServiceSpec
 ) -> FrozenBackend | None:
-    """Return a backend that the service's tasks reach, and that those of `spec` would miss."""
+    """Return a backend that the tasks of `replaced` reach, and those of `spec` would miss."""
     if not any(map(_is_frozen, view.nodes())):
         return None
     networks = (NetworkID(attachment.target) for attachment in spec.task_template.networks)
     neighbors = (task for network in networks for task in view.tasks_on_network(network))
     for backend in frozen_backends(view, neighbors):
-        if backend.task.service_id == service.id or not needs(
-            view, spec, backend.task.service_spec
-        ):
+        server = backend.task.service_spec
+        if server.name == spec.name or not needs(view, spec, server):
             continue
-        if any(backend.clients(view, service, are_known=True)):
+        if any(any(backend.clients(view, old, are_known=True)) for old in replaced):
             return backend
     return None
 
 
 def needs(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
+    """Whether a service, or a sidecar that uses its IP address, calls another service."""
+    sidecars = (sidecar.spec for sidecar in network_sidecars(view, client.name))
+    return any(_calls(view, spec, server) for spec in (client, *sidecars))
+
+
+def _calls(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
     """Whether a service depends on another, or names it in a variable, command or config."""
     if server.name in stored_dependencies(view, app_of(client.labels)).get(client.name, ()):
         return True

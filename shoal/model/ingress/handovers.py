@@ -56,12 +56,14 @@ class AppRoutes(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         app_version: of the rollout that it was written with.
-        orphans: by the app's versions, the services with routes that the project did not have.
+        orphans: the services with routes that the project lacks, by the version from which on.
+        lost: the routes that those have lost to a service of the project. None returns.
     """
 
     table = "app-routes"
 
     app_version: int
     orphans: Mapping[int, tuple[str, ...]] = {}
+    lost: tuple[tuple[str, RouteTarget], ...] = ()
     handovers: tuple[Handover, ...] = ()
     labels: tuple[KeptLabels, ...] = ()

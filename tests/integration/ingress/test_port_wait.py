@@ -157,6 +157,24 @@ async def test_backend_is_ready_with_the_expected_ports_or_another_one(
     assert await start.is_over(1) is is_ready
 
 
+async def test_port_of_a_sidecar_does_not_end_the_wait(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    found = {9000}
+    monkeypatch.setattr(port_wait, "open_ports", lambda _: set(found))
+    start.routed = RoutedPorts(expected=(80,), expected_within=30, shares_network=True)
+    assert not await start.is_over(1)
+    found.add(80)
+    assert await start.is_over(2)
+
+
+async def test_task_that_has_just_lost_its_address_is_not_ready(start: Start) -> None:
+    start.route(start.bind())
+    assert not await start.wait.is_over(cast("Container", None), [])
+    start.age = 1
+    assert await start.wait.is_over(cast("Container", None), [])
+
+
 async def test_wait_for_expected_ports_states_its_limit_and_ends(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

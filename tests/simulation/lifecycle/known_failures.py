@@ -21,11 +21,6 @@ KNOWN = {
         "owner_of_a_sidecar_is_renamed",
         "A sidecar leaves its renamed owner while that still serves, and no gap is announced.",
     ),
-    "sidecar-listens-before-owner": Known(
-        2,
-        "backend_without_a_health_check_gets_a_sidecar",
-        "A backend without a health check counts as ready once its new sidecar listens.",
-    ),
     "drain-stops-all-replicas": Known(
         2,
         "node_with_both_replicas_is_drained",

@@ -15,6 +15,7 @@ from manager.ingress.handover import holds_route
 from manager.ingress.handover_records import end_handovers
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_tasks
+from manager.operations.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.canaries import CanaryOptions
@@ -371,3 +372,30 @@ async def test_dropped_service_stays_for_a_route_that_its_spec_has_lost(
     assert not await visitors.deploy({"web": web, "edge": site("hung")}, timeout=20)
     assert await visitors.deploy({"edge": site("slow")}, remove_orphans=True)
     assert visitors.seen == {A: ["web", "edge"]}
+
+
+@visited
+async def test_orphan_does_not_get_back_a_domain_that_the_project_drops(
+    visitors: Visitors,
+) -> None:
+    await visitors.begin({"web": site()})
+    assert await visitors.deploy({"site": site()})
+    assert await visitors.deploy({"site": site(domain=B)})
+    assert visitors.seen == {A: ["web", "site", "404"]}
+
+
+@visited
+async def test_rollback_to_a_manual_update_leaves_the_orphan_without_the_domain(
+    visitors: Visitors,
+) -> None:
+    shop = visitors.shop
+    await visitors.begin({"web": site()})
+    assert await visitors.deploy({"site": site()})
+    service = shop.service("site")
+    spec = replace(service.spec, labels={**service.spec.labels, "note": "manual"})
+    request = ServiceUpdate(spec=spec, version=service.version)
+    await shop.manager.operations.services.update(service.id, request)
+    await asyncio.sleep(10)
+    assert await visitors.deploy({"site": site("two")})
+    assert (await shop.rollback(3)).succeeded
+    assert visitors.seen == {A: ["web", "site"]}

@@ -222,4 +222,4 @@ async def test_sidecar_that_follows_its_owner_waits_for_the_ports_of_the_old_pai
     backends.ports, side = [80, 9000], {"image": "slow", "network_mode": "service:web"}
     await backends.shop.deploy(project(web="one", side=side))
     found = await backends.wait_in_deploy("side", project(web="two", side=side))
-    assert found == waits_for(80, 9000)
+    assert found == replace(waits_for(80, 9000), shares_network=True)

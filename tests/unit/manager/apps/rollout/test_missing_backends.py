@@ -122,3 +122,15 @@ async def test_plan_decides_whether_a_canary_needs_a_sidecar(cluster: CanaryClus
     assert not shop.memory.all_keyed(Canary)
     assert (await shop.deploy(project(web=web("three")), remove_orphans=True)).succeeded
     assert shop.memory.all_keyed(Canary)
+
+
+@simulated
+async def test_renamed_client_waits_for_shoal_too(shop: AppCluster) -> None:
+    keys = ON_DB | {"x-shoal-domain": "a.test:80"}
+    await shop.deploy(site("one", **keys))
+    await stop_shoal(shop)
+    renamed = site("two", **keys)
+    renamed["services"]["front"] = renamed["services"].pop("web")
+    (failure,) = (await shop.deploy(renamed, timeout=30, remove_orphans=True)).failures
+    assert "cannot reach db" in failure.message
+    assert shop.running("web")
