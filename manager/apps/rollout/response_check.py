@@ -16,13 +16,14 @@ from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.serving import is_down
 from manager.state.view import View
-from shoal.common.aio.concurrent import run_all
+from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.answers import (
     DEFAULT_SECONDS,
     ERROR_SECONDS,
     Expected,
     failed_probes,
+    note_slow_probes,
     server_errors,
 )
 from shoal.common.deploy_checks.ingress_switch import await_traefik
@@ -182,9 +183,17 @@ class ResponseCheck(LocalCluster):
         self._services |= others
         me = self._operations.me
         statuses = [service_status(view, s, readiness_of(view, s), me) for s in others.values()]
-        await run_all(self.probe(status) for status in statuses if status.running)
+        await run_all(self._probe_once(status) for status in statuses if status.running)
         broken = [s for s in statuses if self._has_errors.get(others[s.name].spec.name)]
         return await await_answers(self, broken, self._answers, seconds, {}, waited, expected)
+
+    async def _probe_once(self, service: ServiceStatus) -> None:
+        """Probe a service that gets a progress line only if that takes a while."""
+        async with alongside(note_slow_probes(service.name, self._answers)):
+            await self.probe(service)
+        if ("address", service.name, "Waiting") in self._answers.lines:
+            line = Progress(kind="address", name=service.name, state="Checked", done=True)
+            self._answers.update(line)
 
     async def _prepare(self, *, is_new: bool) -> Mapping[str, str]:
         """Wait for the ingress; return its problems with the services' routes."""

@@ -12,7 +12,7 @@ from manager.state.lifecycle.dependencies import all_dependencies, stored_depend
 from manager.state.lifecycle.expected_ports import is_ready_at_start, listening_of
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.frozen_backends import needs
-from manager.state.lifecycle.restart_policy import may_restart
+from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
@@ -38,7 +38,8 @@ def counted_exits(view: View, service: Service, exited: Sequence[Task]) -> list[
 def lacked_dependency(view: View, exited: Task) -> bool:
     """Whether a task that gets another try began while a change had a dependency down.
 
-    A service that the task names, as in a variable, counts like one in its `depends_on`.
+    A service that the task names, as in a variable, counts like one in its `depends_on`, unless
+    it has crashed too: through a shared `env_file`, services name each other.
     """
     spec = exited.service_spec
     own = view.service_named(started_service(spec))
@@ -48,7 +49,11 @@ def lacked_dependency(view: View, exited: Task) -> bool:
     others = (other for other in view.services_of_app(app) if other is not own)
     down = [other for other in others if _was_down(view, other, exited.created_at)]
     declared = _dependencies(view, spec) if down else ()
-    if not any(other in declared or needs(view, spec, other.spec) for other in down):
+    named = (other for other in down if not _has_crashed(view, other))
+    if not (
+        any(other in declared for other in down)
+        or any(needs(view, spec, other.spec) for other in named)
+    ):
         return False
     slot = [
         task
@@ -56,6 +61,11 @@ def lacked_dependency(view: View, exited: Task) -> bool:
         if task.slot == exited.slot and (task.slot or task.node_id == exited.node_id)
     ]
     return may_restart(exited, slot)
+
+
+def _has_crashed(view: View, service: Service) -> bool:
+    tasks = view.tasks_of_service(service.id)
+    return any(t.spec_version == service.spec_version and ended_by_itself(t) for t in tasks)
 
 
 def _was_down(view: View, dependency: Service, at: datetime) -> bool:
@@ -81,9 +91,14 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
 
 
 def _listens_by(view: View, running: Task) -> datetime:
-    """A task without a health check also counts as ready once the wait for its port is over."""
-    spec = running.service_spec
-    took = running.reported_at - running.created_at
+    """A task without a health check also counts as ready once the wait for its port is over.
+
+    That wait begins when the old task has ended; the image is pulled before.
+    """
+    spec, old = running.service_spec, view.task(running.replaces) if running.replaces else None
+    if old is None or not old.ended:
+        return running.reported_at
+    took = running.reported_at - max(old.reported_at, running.created_at)
     has_waited = is_ready_at_start(spec) and bool(listening_of(view, spec).ports)
     may_be_closed = has_waited and took >= timedelta(seconds=LISTEN_SECONDS)
     return running.reported_at + (DEPENDENCY_START if may_be_closed else timedelta())

@@ -1,10 +1,12 @@
 """Waits until a running service responds at its URLs and published ports."""
 
+import asyncio
 from collections.abc import Container, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster, Display
@@ -15,6 +17,7 @@ from shoal.model.formats.wording import counted
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
 """How long a route or a certificate may take to reach the last node."""
+_QUIET_SECONDS = 3
 ERROR_SECONDS = 30
 """How long a URL that worked may answer with server errors, as during a warm-up."""
 
@@ -38,8 +41,10 @@ async def await_answer(
     line = partial(Progress, kind="address", name=service.name)
     last_failure = last_without_errors = monotonic()
     began, pace = last_failure - waited, Pace(longest=2.0)
+    doubts: list[Probe] = []
     while True:
-        probes, now = await cluster.probe(service), monotonic()
+        async with alongside(*([] if doubts else [note_slow_probes(service.name, display)])):
+            probes, now = await cluster.probe(service), monotonic()
         failed, errors = failed_probes(probes), server_errors(probes, expected.urls)
         doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
         last_failure = now if failed or errors else last_failure
@@ -63,6 +68,13 @@ async def await_answer(
         detail = f"on {counted(len(hosts), 'node')}"
         display.update(line(state="Reachable", detail=detail, done=True))
     return ""
+
+
+async def note_slow_probes(name: str, display: Display) -> None:
+    """Run beside a round of probes: one to a silent node takes long to time out."""
+    await asyncio.sleep(_QUIET_SECONDS)
+    detail = "for its URLs and ports to respond on each node"
+    display.update(Progress(kind="address", name=name, state="Waiting", detail=detail))
 
 
 def server_errors(probes: Sequence[Probe], urls: Container[str]) -> list[Probe]:

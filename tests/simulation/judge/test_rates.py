@@ -58,13 +58,16 @@ def test_canary_without_requests_is_not_judged_and_ends_soon():
 
 
 @pytest.mark.parametrize(
-    "case",
-    [Case(old=HALF_FAIL, visitors=0), Case(old=Version(fails=1, fails_probes=True), rate=0)],
+    ("case", "outcome"),
+    [
+        (Case(old=HALF_FAIL, visitors=0), Outcome.PASSED),
+        (Case(old=Version(fails=1, fails_probes=True), rate=0), Outcome.NOT_JUDGED),
+    ],
     ids=["requests", "probes"],
 )
-def test_fix_for_a_broken_old_version_passes_at_once(case):
+def test_fix_for_a_broken_old_version_goes_on_at_once(case, outcome):
     site = Site(case, 0)
-    assert site.run().outcome is Outcome.PASSED
+    assert site.run().outcome is outcome
     assert site.seconds <= 5
 
 

@@ -76,9 +76,4 @@ KNOWN = {
         "seed_without_a_restart_policy_fails",
         "A job without `restart` repeats after its deploy has failed, and nobody is told.",
     ),
-    "silent-command": Known(
-        5,
-        "node_loses_power_before_the_response_check",
-        "The response check shows nothing while its first probes wait for a silent node.",
-    ),
 }

@@ -66,6 +66,24 @@ async def test_database_that_outlasts_the_wait_for_its_port_gets_more_time(shop)
     assert (await shop.deploy(release(2))).succeeded
 
 
+@pytest.mark.parametrize("depends_on", [{}, {"db": {"condition": "service_started"}}])
+def test_services_that_name_each_other_excuse_no_crashes_of_each_other(depends_on) -> None:
+    def shared(number: int) -> dict:
+        env = {"RELEASE": str(number), "DB_HOST": "db", "APP_URL": "http://api"}
+        common = {"image": "app", "environment": env, **STOP_FIRST}
+        return with_data(common, api=common | {"depends_on": depends_on})
+
+    @simulated
+    async def run(shop) -> None:
+        await shop.deploy(shared(1))
+        exited = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+        shop.start_fault = lambda task: exited if task.spec_version == 2 else None
+        verdict, seconds = await timed(shop, shop.deploy(shared(2)))
+        assert (verdict.succeeded, seconds < 25) == (False, True)
+
+    run()
+
+
 @simulated
 async def test_restart_of_a_database_and_its_client_succeeds(shop) -> None:
     await shop.deploy(release(1))
