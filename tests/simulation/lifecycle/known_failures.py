@@ -16,11 +16,6 @@ class Known(NamedTuple):
 
 
 KNOWN = {
-    "old-owner-loses-sidecar": Known(
-        2,
-        "owner_of_a_sidecar_is_renamed",
-        "A sidecar leaves its renamed owner while that still serves, and no gap is announced.",
-    ),
     "drain-stops-all-replicas": Known(
         2,
         "node_with_both_replicas_is_drained",

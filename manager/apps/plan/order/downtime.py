@@ -11,7 +11,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import downtime_warning
 from shoal.model.defaults import endpoint_of, host_ports, is_job, mode_of, protocol_of
 from shoal.model.formats.wording import first_names
-from shoal.model.sidecars import owner_names
+from shoal.model.sidecars import network_owner, owner_names
 from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
@@ -44,6 +44,8 @@ def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str
     if step.action is Action.RECREATE and step.before and not is_job(step.spec):
         old, new = (mode_of(spec).value for spec in (step.before.spec, step.spec))
         return f"a change from {old} to {new} removes the service, and creates it again"
+    if left := _left_owner(change, step):
+        return f"it leaves the network namespace of {left}, whose old tasks lose it at once"
     is_update = step.action is Action.UPDATE
     replaces_all = is_update and len(change.old_tasks(step)) == len(change.running(step))
     if replaces_all and (why := why_all_stop(change, step, is_in_place=name in known.in_place)):
@@ -53,6 +55,13 @@ def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str
         if change.running(owner) and _why_down(change, known, owner):
             return f"it shares a namespace with {short_name(owner.spec)}, which stops first"
     return ""
+
+
+def _left_owner(change: AppChange, step: ServiceStep) -> str:
+    """Return the service that loses this sidecar, which cannot run in two places; else ""."""
+    old = network_owner(step.before.spec) if step.before else ""
+    owner = change.view.service_named(old) if old != network_owner(step.spec) else None
+    return short_name(owner.spec) if owner is not None else ""
 
 
 class _Forecast:
@@ -70,7 +79,10 @@ class _Forecast:
                 yield f"it is removed before the new version runs, because {why}"
         else:
             if why := _why_down(self._change, self._known, step):
-                yield f"it is unavailable until its new task is ready: {why}"
+                is_moved = _left_owner(self._change, step)
+                yield (
+                    why if is_moved else f"it is unavailable until its new task is ready: {why}"
+                )
             yield from self._port_gaps(step)
             yield from self._network_gaps(step)
             yield from self._left_out_gaps(step)

@@ -117,6 +117,10 @@ async def test_sidecar_is_announced_with_an_owner_that_stops_first(shop):
     assert not await planned(shop, version("vpn:2", "ui:2"))
     (gap,) = await planned(shop, version("vpn:1", "ui:2"))
     assert gap.endswith("because both would use the ports of vpn")
+    moved = version("vpn:1")["services"]["ui"] | {"network_mode": "service:tunnel"}
+    assert await planned(shop, app(tunnel={"image": "vpn:1"}, ui=moved)) == [
+        "ui: it leaves the network namespace of vpn, whose old tasks lose it at once"
+    ]
     gaps = await planned(shop, version("vpn:2", deploy=STOP_FIRST))
     assert gaps[-1].startswith("ui: ")
     assert gaps[-1].endswith("it shares a namespace with vpn, which stops first")
