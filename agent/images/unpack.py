@@ -34,6 +34,7 @@ from agent.disk.confinement import confine
 from agent.disk.layer_format import OPAQUE_MARKER, WHITEOUT, is_layer_attribute
 from agent.images.layer_stream import CHUNK, LayerStream, Member, Refused
 from shoal.common.linux import libc
+from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 
 PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
@@ -407,8 +408,8 @@ def main() -> None:
     limits = json.loads(sys.argv[1])
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # leaves no zombies
     layers = socket.socket(fileno=sys.stdin.fileno())
-    while (message := socket.recv_fds(layers, _MAX_MESSAGE, 2))[0]:
-        target, (blob, caller) = message[:2]
+    while (message := receive_descriptors(layers, _MAX_MESSAGE, 2))[0]:
+        target, (blob, caller) = message
         if not os.fork():
             layers.close()  # out of reach of this layer's archive
             _unpack_confined(os.fsdecode(target), blob, caller, limits)

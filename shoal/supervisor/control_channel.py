@@ -18,6 +18,7 @@ from shoal.common.host.supervisor_messages import (
     NumberedRequest,
     Reply,
 )
+from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.supervisor.host_errors import is_shortage
 
 _log = structlog.get_logger("shoal.supervisor")
@@ -41,9 +42,7 @@ class ControlChannel:
         """
         descriptors: list[int] = []
         try:
-            data, descriptors, _, _ = socket.recv_fds(
-                self.socket, MAX_MESSAGE, MAX_DESCRIPTORS, socket.MSG_CMSG_CLOEXEC
-            )
+            data, descriptors = receive_descriptors(self.socket, MAX_MESSAGE, MAX_DESCRIPTORS)
             if data:
                 return msgspec.json.decode(data, type=NumberedRequest), descriptors
             self.close()
@@ -100,7 +99,6 @@ class KeptDescriptors:
         if len(self._descriptors) >= MAX_KEPT:
             os.close(descriptor)
             return f"the host process already keeps {MAX_KEPT} descriptors, which is the limit"
-        os.set_inheritable(descriptor, False)  # `socket.recv_fds` ignores MSG_CMSG_CLOEXEC
         self._descriptors[name] = descriptor
         if persistent:
             self.persistent.add(name)

@@ -31,6 +31,7 @@ from shoal.common.dns.upstream import HostServers
 from shoal.common.dns.zone_file import ZONE_FILE, read_zones
 from shoal.common.host.kept_sockets import INTERIM_DNS_SOCKET, container_of_dns_socket
 from shoal.common.host.supervisor_messages import MAX_DESCRIPTORS, MAX_MESSAGE
+from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.common.linux.netns import open_socket_beside
 from shoal.common.log import set_up_logging
 
@@ -77,7 +78,7 @@ def receive_sockets(connection: socket.socket) -> dict[str, int]:
     descriptors: list[int] = []
     try:
         while True:
-            message, received, _, _ = socket.recv_fds(connection, MAX_MESSAGE, MAX_DESCRIPTORS)
+            message, received = receive_descriptors(connection, MAX_MESSAGE, MAX_DESCRIPTORS)
             descriptors += received
             if message == _LAST_MESSAGE:
                 return dict(zip(names, descriptors, strict=True))

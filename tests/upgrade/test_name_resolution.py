@@ -67,14 +67,16 @@ class Container:
 
 
 def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
-    host: Cluster, third: Version, fourth: Version, fifth: Version
+    host: Cluster, third: Version, fourth: Version, fifth: Version, sixth: Version
 ) -> None:
+    with_interim_server = [(str(version.shoal),) for version in (sixth, TODAY)]
+
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
 
     def switch(version: Version) -> None:
         host.sandbox("stop", "m1")
-        if host.shoal == (str(TODAY.shoal),):
+        if host.shoal in with_interim_server:
             await_answers()
         else:
             assert not containers[0].resolves()
@@ -92,5 +94,5 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
             await_answers()
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
-        for version in (fifth, TODAY, fourth, third, TODAY):
+        for version in (sixth, fifth, TODAY, fourth, third, TODAY):
             switch(version)

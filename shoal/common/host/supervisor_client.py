@@ -29,6 +29,7 @@ from shoal.common.host.supervisor_messages import (
     StopManager,
     TakeDescriptors,
 )
+from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 # Longer than the supervisor waits for a child to stop (10 s), so that its reply arrives.
@@ -132,9 +133,7 @@ class SupervisorClient:
         socket.send_fds(self._socket, [message], [] if descriptor is None else [descriptor])
         while True:
             await wait_until_readable(self._socket.fileno())
-            data, descriptors, _, _ = socket.recv_fds(
-                self._socket, MAX_MESSAGE, MAX_DESCRIPTORS, socket.MSG_CMSG_CLOEXEC
-            )
+            data, descriptors = receive_descriptors(self._socket, MAX_MESSAGE, MAX_DESCRIPTORS)
             if not data:
                 raise ConnectionResetError("it closed the control channel")
             reply = msgspec.json.decode(data, type=Reply)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.supervisor.systemd import Systemd
 
 _TWICE = """
@@ -51,7 +52,7 @@ def test_systemd_gets_a_descriptor_with_its_name(
         manager = Systemd()
         with (tmp_path / "file").open("w") as file:
             manager.store_descriptor("file", file.fileno())
-            words, (descriptor,), _, _ = socket.recv_fds(systemd, 100, 5)
+            words, (descriptor,) = receive_descriptors(systemd, 100, 5)
             assert words == b"FDSTORE=1\nFDNAME=file"
             assert os.path.sameopenfile(descriptor, file.fileno())
             os.close(descriptor)
