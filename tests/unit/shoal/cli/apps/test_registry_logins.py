@@ -15,7 +15,9 @@ WITH_DOMAIN = {WIRE_DOMAIN_KEY: "shop.test"}
 
 def ingress(state: str, source: str = "auto") -> IngressStatus:
     hosts = (IngressHost(name="m1", address="", state=state),)
-    return IngressStatus(on=True, configured=True, hosts=hosts, spec=IngressSpec(traefik=source))
+    return IngressStatus(
+        on=True, configured=True, hosts=hosts, spec=IngressSpec(traefik=source)
+    )
 
 
 @pytest.mark.parametrize(
