@@ -53,6 +53,7 @@ OTHERS = {
         "api/live/drain_forecast.py:drain_forecast",
         "api/live/label_forecast.py:label_warnings",
         "apps/plan/steps.py:refreshed",
+        "apps/rollout/service_decider.py:step",
         "apps/services/shared_objects.py:network_changes",
         "backup/definitions/intent.py:fitted",
         "backup/cluster_restore/new_source.py:reading_from",

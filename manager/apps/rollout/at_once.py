@@ -1,6 +1,6 @@
 """Chooses the services of a rollback whose tasks are all replaced at once. Pure.
 
-`depends_on` still orders them, but they do not wait for removed services to stop.
+`depends_on` and the plan's order still apply to them.
 """
 
 from collections import Counter

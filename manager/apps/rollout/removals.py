@@ -9,8 +9,10 @@ from manager.apps.rollout.states import Effect
 from manager.ingress.handover import holds_route
 from manager.state.kept_networks import aliases_of, described, kept_aliases
 from shoal.model.apps.change_order import KeptNetworks
+from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.formats.wording import first_names
+from shoal.model.objects import Service
 from shoal.model.rollouts import Phase
 from shoal.model.spec.service import ServiceSpec
 
@@ -52,7 +54,7 @@ class Removals:
         if need is Need.NONE and service.service and holds_route(self._view, service.service):
             need, clients = self._need_of_route()
         if need is Need.UNTIL_REPLACED:
-            service.wait_for(f"{self._listed(clients)} to do without it")
+            service.wait_for(f"{self._listed(clients)} to be deployed")
         elif need is Need.LASTING:
             self._leave(service, self._listed(clients))
         return need is not Need.NONE
@@ -69,14 +71,17 @@ class Removals:
         service.skip(f"it stays because the deploy of {clients} has not succeeded", "Kept")
         self._warn(
             f"service {service.name} is not in the new version, but keeps running, because"
-            f" the deploy of {clients} has not succeeded. The next deploy with --remove-orphans"
-            " that succeeds removes it"
+            f" the deploy of {clients} has not succeeded. Repeat the command, or deploy a"
+            " correction with --remove-orphans, to remove it"
         )
 
     def release_networks(self) -> bool:
         """End the kept networks and aliases that nobody needs; return whether none is open."""
-        if self._at.rollout.stored is None:
+        if (stored := self._at.rollout.stored) is None:
             return True
+        for other in self._view.services_of_app(stored.app):
+            if other.spec.name not in self._services:
+                self._report_kept(other)
         done = [service for service in self._services.values() if service.is_done]
         for service in done:
             self._report_cut_off(service)
@@ -86,18 +91,14 @@ class Removals:
         view, service = self._view, own.service
         if service is None or view.keyed(KeptNetworks, service.id) is None:
             return True
-        if kept := kept_aliases(view, service):
+        if kept_aliases(view, service):
             need, _ = self._need(Dropped.NAME)
             if (
                 need is Need.LASTING
                 or own.phase is Phase.FAILED
                 or own.step.order.keeps_earlier
             ):
-                self._warn(
-                    f"service {own.name} keeps {described(view, service.spec, kept)} for the"
-                    " old version of other services, until a deploy or rollback of the whole"
-                    " app succeeds"
-                )
+                self._report_kept(service)
                 return True
             if need is Need.UNTIL_REPLACED:
                 return False
@@ -105,6 +106,14 @@ class Removals:
             self._warn(f"service {own.name} keeps its earlier networks and aliases: {refusal}")
             return True
         return own.write(Effect.RELEASE_NETWORKS)
+
+    def _report_kept(self, service: Service) -> None:
+        if kept := kept_aliases(self._view, service):
+            names = described(self._view, service.spec, kept)
+            self._warn(
+                f"service {short_name(service.spec)} keeps {names} for the old version of other"
+                " services, until a deploy or rollback of the whole app succeeds"
+            )
 
     def _report_cut_off(self, own: ServiceDecider) -> None:
         """Say if a client stays at its old version, which cannot reach the service any more."""

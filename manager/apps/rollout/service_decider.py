@@ -36,6 +36,7 @@ from manager.state.sidecars import is_healthy
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
 from shoal.model.api.apps.deploys import ServiceFailure
+from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
@@ -160,7 +161,7 @@ class ServiceDecider:
         elif self.phase is Phase.WAITING and self._has_done(Effect.REMOVE):
             self.timers = replace(self.timers, since=self._at.alarm.now)
             self.show("Removing", phase=Phase.REMOVING)
-        elif self.phase is Phase.SUCCEEDED and self._has_done(Effect.RELEASE_NETWORKS):
+        elif self.phase is Phase.SUCCEEDED and self._has_released_networks():
             self._watch_restart()
         if self.refusal_of(Effect.RESTORE_OLD_MODE) is not None:
             self.timers = replace(self.timers, rolls_back_for=None)
@@ -204,6 +205,12 @@ class ServiceDecider:
                 " waits for it to complete. If it should keep running, add restart:"
                 " unless-stopped"
             )
+
+    def _has_released_networks(self) -> bool:
+        """Whether this leader or an earlier one has ended what the service kept."""
+        if not (self._planned.order.kept and self.service):
+            return self._has_done(Effect.RELEASE_NETWORKS)
+        return self._view.keyed(KeptNetworks, self.service.id) is None
 
     def _watch_restart(self) -> None:
         """Watch the service again if it gets new tasks to leave the networks that it kept."""

@@ -243,6 +243,8 @@ async def test_failed_client_keeps_its_network_until_a_deploy_of_the_whole_app(c
     visitors.failures.clear()
     assert (await shop.deploy(BROKEN_MOVE, services=("api",))).succeeded
     assert not visitors.failures
+    assert (await shop.deploy(MOVED, services=("web",))).succeeded
+    assert "service api keeps the network shop_default" in shop.notices
     assert (await shop.deploy(MOVED)).succeeded
     assert not visitors.failures
     visitors.assert_nothing_is_left()
