@@ -79,7 +79,12 @@ class ListeningPortsFinder:
         if ports is None:
             published = (p for p in endpoint_of(service.spec).ports if protocol_of(p) == "tcp")
             ports = known.ports or tuple(port.target_port for port in published)[:1]
-        return replace(known, ports=ports, spec_version=service.spec_version)
+        return replace(
+            known,
+            ports=ports,
+            spec_version=service.spec_version,
+            asked_version=old.spec_version,
+        )
 
     def _changes(self, app: str, answers: dict[str, Listening]) -> Iterator[Change]:
         view = self._view

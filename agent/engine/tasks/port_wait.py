@@ -27,6 +27,8 @@ _SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
 _LISTING_PAUSE = 0.1
 """Listing sockets costs far more than connecting to one."""
 _SILENT_SECONDS = 3.0
+_CLOSED_SECONDS = 10.0
+"""Timeout for the other expected ports once one is open; the release may have dropped them."""
 _EXIT_SECONDS = 1.0
 """A container that exits at once may lose its IP address before its exit is recorded."""
 _FURTHER_PORTS_SECONDS = 20.0
@@ -123,7 +125,9 @@ class PortWait:
         has_other = not (routed.shares_network or found <= expected)
         if has_other or (expected and expected <= found):
             return True
-        if age >= routed.expected_within:
+        if found and not routed.shares_network:
+            self._first_open = min(self._first_open, self._now())
+        if age >= routed.expected_within or self._now() >= self._first_open + _CLOSED_SECONDS:
             _log.info("task runs without its expected ports", container=container.id)
             return True
         if expected and age >= _SILENT_SECONDS:

@@ -68,12 +68,15 @@ def task_to_ask(view: View, service: Service, task: Task) -> Task | None:
     if not _may_wait(view, task):
         return None
     known = listening_of(view, service.spec)
-    if known.spec_version == service.spec_version:
-        return None
     old = _predecessors(view, task)
     if known.is_new and (dropped := view.service_named(known.renames)) is not None:
         old = (other for other in view.tasks_of_service(dropped.id) if _runs(view, other))
-    return min(old, key=creation_order, default=None)
+    if known.spec_version != service.spec_version:
+        return min(old, key=creation_order, default=None)
+    if service.update is not None or known.is_new:
+        return None
+    # After an update, the answer is about the release before it.
+    return next((other for other in old if other.spec_version > known.asked_version), None)
 
 
 def _may_wait(view: View, task: Task) -> bool:

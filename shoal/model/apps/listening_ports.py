@@ -17,12 +17,14 @@ class Listening(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     Attributes:
         ports: those that an old task listened on; else one that the service declares.
         spec_version: the service's when an old task was last asked; 0 if none was.
+        asked_version: that task's own spec version.
         is_new: a rollout adds it to a running app, and none of its tasks has been ready yet.
         renames: for a new service, the dropped one that runs the same image.
     """
 
     ports: tuple[int, ...] = ()
     spec_version: int = 0
+    asked_version: int = 0
     is_new: bool = False
     renames: str = ""
 

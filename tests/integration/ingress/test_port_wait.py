@@ -168,6 +168,14 @@ async def test_port_of_a_sidecar_does_not_end_the_wait(
     assert await start.is_over(2)
 
 
+async def test_dropped_port_is_awaited_only_briefly(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(port_wait, "open_ports", lambda _: {80})
+    start.routed = RoutedPorts(expected=(80, 9090), expected_within=30)
+    assert [await start.is_over(age) for age in (2, 11, 12)] == [False, False, True]
+
+
 async def test_task_that_has_just_lost_its_address_is_not_ready(start: Start) -> None:
     start.route(start.bind())
     assert not await start.wait.is_over(cast("Container", None), [])

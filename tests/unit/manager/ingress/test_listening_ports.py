@@ -223,3 +223,17 @@ async def test_sidecar_that_follows_its_owner_waits_for_the_ports_of_the_old_pai
     await backends.shop.deploy(project(web="one", side=side))
     found = await backends.wait_in_deploy("side", project(web="two", side=side))
     assert found == replace(waits_for(80, 9000), shares_network=True)
+
+
+@with_backends
+async def test_restart_expects_the_ports_of_the_present_release(backends: Backends) -> None:
+    shop, replicas = backends.shop, {"deploy": {"replicas": 2}}
+    await shop.deploy(project(api={"image": "one", **replicas}))
+    await shop.deploy(project(api={"image": "slow", **replicas}))
+    backends.ports = [81]
+    crashed = shop.memory.task(min(shop.running("api")))
+    await shop.report(
+        crashed, TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+    )
+    await asyncio.sleep(10)
+    assert backends.wait_of("api") == waits_for(81)
