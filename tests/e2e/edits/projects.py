@@ -18,7 +18,7 @@ export NEEDS=${NEEDS:-$(cat /run/secrets/needs 2>/dev/null)}
 export PAGE="$NAME:${1:-${in_file:-$RELEASE}}"
 mkdir -p /tmp/www/api /tmp/www/cgi-bin; cd /tmp/www; echo ok >health; cp /bin/known cgi-bin
 if [ "$NEEDS" ]; then cp /bin/page cgi-bin/index.cgi; else echo $PAGE >index.html; fi
-sleep 2 & wait
+sleep ${START_SECONDS:-2} & wait
 httpd -f -p ${PORT:-80} & wait
 """
 _PAGE = r"""#!/bin/sh
@@ -104,8 +104,12 @@ def database(release: int = 1, **keys: Any) -> Service:
 
 
 def sidecar(release: int = 1) -> Service:
-    """Return a service that listens on port 9000 in the network namespace of `web`."""
-    return program(release, network_mode="service:web", environment={"PORT": "9000"})
+    """Return a service that listens on port 9000 in the network namespace of `web`.
+
+    It starts more slowly than `web`, so that chance does not decide which one listens first.
+    """
+    environment = {"PORT": "9000", "START_SECONDS": "4"}
+    return program(release, network_mode="service:web", environment=environment)
 
 
 def job(release: int = 1, command: str = "sleep 1") -> Service:
