@@ -225,6 +225,20 @@ async def node_with_both_replicas_is_drained(owner: Owner) -> None:
     await asyncio.sleep(5)
 
 
+@history()
+async def two_updates_need_the_same_room(owner: Owner) -> None:
+    mailer = replace(WORKER, image="mailer", memory=3)
+    await owner.deploy(file := {"worker": replace(WORKER, memory=3), "mailer": mailer})
+    await owner.deploy(changed(changed(file, "worker", memory=5), "mailer", memory=5))
+
+
+@history()
+async def health_check_fails_on_a_paused_node(owner: Owner) -> None:
+    await owner.deploy({"api": replace(API, sickens=25)})
+    await owner.pause("n1")
+    await asyncio.sleep(25)
+
+
 # -- rule 3
 
 

@@ -16,6 +16,7 @@ from tests.simulation.releases.seen import (
 
 APP = "shop"
 DOMAIN = "shop.test"
+NODE_MEMORY = 8
 STARTED, HEALTHY, COMPLETED = "started", "healthy", "completed_successfully"
 
 
@@ -28,6 +29,7 @@ class Service(Program, frozen=True, kw_only=True):
         replicas: 0 for a global service.
         order: that of its own `update_config`, if it has one.
         node: the node to which a constraint binds it.
+        memory: the gigabytes that it reserves, of a node's `NODE_MEMORY`.
         owner: for a sidecar, the service whose network it shares.
         is_cron: it is a job that runs every minute.
         is_judged: false for `x-shoal-release: {judge: off}`.
@@ -46,6 +48,7 @@ class Service(Program, frozen=True, kw_only=True):
     restart: str = "always"
     order: str = ""
     node: str = ""
+    memory: int = 0
     owner: str = ""
     is_cron: bool = False
     is_judged: bool = True
@@ -219,6 +222,7 @@ def _deploy(service: Service) -> dict:
         replicas=0 if service.kind is Kind.JOB or service.owner else service.replicas,
         labels=service.is_cron and {"shoal.job.schedule": "* * * * *"},
         update_config=service.order and {"order": service.order, "parallelism": 1},
+        resources=service.memory and {"reservations": {"memory": f"{service.memory}g"}},
         placement=service.node and {"constraints": [f"node.hostname=={service.node}"]},
     )
 

@@ -1,7 +1,7 @@
 """Hosts whose containers run programs: health checks, the wait for ports, and sidecars.
 
 The wait for ports and the time for slow starts are the agent's own code. The rest follows
-`agent.engine.tasks.controller`, except that a task that was healthy once stays healthy.
+`agent.engine.tasks.controller`, without local restarts of unhealthy containers.
 """
 
 import asyncio
@@ -20,6 +20,7 @@ from agent.network.connections import listening_sockets
 from agent.network.connections.listening_sockets import Listener
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
 from agent.task_delays import report_delay
+from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import AssignedTask
 from shoal.model.ids import NodeID, TaskID
@@ -147,12 +148,15 @@ class _ProgramController(FakeController):
         if task.may_start_slowly:
             report_delay(Why.SLOW_START().text)
         elif age >= slow_starts.allowed_seconds(task):
-            if task.is_spared:
-                report_delay(Why.UNHEALTHY().text)
-                return
-            slow_starts.failed(task, age)
+            if not task.is_spared:
+                slow_starts.failed(task, age)
+            await self._stop_unless_spared()
+
+    async def _stop_unless_spared(self) -> None:
+        if not self._latest().is_spared:
             await super().shutdown()
             raise RuntimeFailure(Why.STOPPED_UNHEALTHY().text)
+        report_delay(Why.UNHEALTHY().text)
 
     @override
     async def wait(self) -> bool:
@@ -162,6 +166,13 @@ class _ProgramController(FakeController):
                 lambda: not container.runs or self._is_orphan(), seconds=None, pause=0.1
             )
             await self._end_with_owner()
+        elif container.runs and (run := self._host.programs.run_of(container)).program.sickens:
+            await wait_for_event(
+                container.changed, run.began + run.program.sickens - monotonic()
+            )
+            while container.runs:
+                await self._stop_unless_spared()
+                await asyncio.sleep(_PROBE_SECONDS)
         return await super().wait()
 
     @override

@@ -45,6 +45,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
         database: the name of the database that it migrates; by default it uses its own volume.
         is_impatient: at its start, it exits with 1 unless all that it `needs` listens.
         recycles: the first replica of a worker exits with 0 after this time, once.
+        sickens: its health check fails from this time after its start, while it serves on.
     """
 
     kind: Kind = Kind.SERVER
@@ -58,6 +59,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
     database: str = ""
     is_impatient: bool = False
     recycles: float = 0.0
+    sickens: float = 0.0
 
 
 class End(StrEnum):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tests.simulation.lifecycle.project import is_sound
+from tests.simulation.lifecycle.project import NODE_MEMORY, is_sound
 from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story, word
 from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply
 
@@ -135,6 +135,8 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
         return  # an orphan may hold a port or a volume
     if "--preview" in command.flags and not command.lines:
         return  # not every change can have a preview
+    if sum(service.memory for service in file.values()) > NODE_MEMORY:
+        return
     if not is_sound(file) or not story.is_undisturbed(command):
         return
     during = [run for run in story.runs if command.began <= run.began <= command.ended]

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import dropwhile
 
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
@@ -12,12 +13,14 @@ from tests.simulation.lifecycle.story import (
     announced_in,
     word,
 )
-from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply, Visit
+from tests.simulation.releases.seen import SIDECAR, End, Flaw, Kind, Miss, Reply, Run, Visit
 
 PAUSE = 5.0
 """Failed requests belong to one outage unless so many seconds lie between them."""
 REPAIR = 15.0
 """How long after a failed deploy the old release must work again."""
+SUCCESSION = 10.0
+"""How long after a task's stop its successor must have started."""
 
 
 @dataclass
@@ -84,6 +87,8 @@ def check(story: Story) -> Iterator[Failure]:
     for outage in _outages(story):
         if not any(excuse(outage) for excuse in EXCUSES):
             yield Failure(2, _kind_of(outage), outage.began, str(outage))
+    for run in story.runs:
+        yield from _without_successor(story, run)
     for command in story.commands_of("deploy"):
         yield from _stays_down(story, command)
         yield from _dry_run(story, command)
@@ -232,6 +237,33 @@ def _kind_of(outage: Outage) -> str:
         "replaced-before-successor-listens": miss is Miss.NOT_LISTENING,
     }
     return next((kind for kind, fits in symptoms.items() if fits), "lost-request")
+
+
+# -- tasks that are stopped
+
+
+def _without_successor(story: Story, run: Run) -> Iterator[Failure]:
+    """An update or a failed health check stops a service's last task only if another can start.
+
+    A stop, a drain and a shutdown may, and so may a change that removes the service.
+    """
+    name, until = run.service, run.ended + SUCCESSION
+    if run.end is not End.STOPPED or run.is_canary or run.program.kind is Kind.JOB:
+        return
+    if any(other.began < until and other.ended > run.ended for other in story.runs_of(name)):
+        return
+    changes = story.changes(run.ended - SUCCESSION, until)
+    is_asked = any(command.verb not in ("deploy", "restart", "pause") for command in changes)
+    is_asked |= any(c.target == run.node for c in story.commands_of("drain", until=run.ended))
+    versions = [file.get(name) for file in story.files(until)]
+    versions = list(dropwhile(lambda service: service is None, versions))
+    stays = all(s and not s.owner and s.replicas for s in versions)
+    is_known = until < story.ended and not story.has_broken_node(run.ended, until)
+    if stays and is_known and not is_asked and not run.program.flaw:
+        kind = "stopped-without-successor"
+        if run.program.sickens:
+            kind = "unhealthy-task-stopped-without-successor"
+        yield Failure(2, kind, run.ended, f"{run} was stopped, and no other {name} started")
 
 
 # -- failed deploys, and dry runs
