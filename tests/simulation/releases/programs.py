@@ -265,13 +265,14 @@ class Programs:
     def _answer(self, process: _Process) -> Reply:
         run, path = process.run, (process.run,)
         if run.program.flaw in _ERRORS:
-            return Reply(_ERRORS[run.program.flaw], path, Miss.OWN_ERROR)
+            return Reply(_ERRORS[run.program.flaw], path, Miss.OWN_ERROR, caller=run)
         for name in run.program.needs:
             found = self._connect(process, name)
             reply = self._answer(found) if isinstance(found, _Process) else found
             path += reply.path
             if not reply.is_ok:
-                return replace(reply, status=HELD if reply.status == HELD else 500, path=path)
+                status = HELD if reply.status == HELD else 500
+                return replace(reply, status=status, path=path, caller=reply.caller or run)
         return Reply(200, path)
 
     def _connect(self, client: _Process, name: str) -> _Process | Reply:

@@ -162,7 +162,7 @@ class Reply:
 
     Attributes:
         path: the programs that took part, the one that the visitor reached first.
-        name: the name that the last of them could not reach.
+        caller: the program that has failed: by itself, or because it could not reach `name`.
         missed: the program at which the connection was aimed, if it is known.
     """
 
@@ -171,6 +171,7 @@ class Reply:
     miss: Miss | None = None
     name: str = ""
     missed: Run | None = None
+    caller: Run | None = None
 
     def __str__(self) -> str:
         path = f" from {', '.join(map(str, self.path))}" if self.path else ""

@@ -70,7 +70,7 @@ class Outage:
             return {self.lost, *(n for n, service in file.items() if self.url in service.urls)}
         successors = (n for n, service in file.items() if name and name in (n, service.alias))
         is_of_client = self.reply.miss in (Miss.UNKNOWN_NAME, Miss.NO_SIDECAR)
-        return {self.lost, *successors, *[self.reply.path[-1].service] * is_of_client}
+        return {self.lost, *successors, *[self.reply.caller.service] * is_of_client}
 
     @property
     def stops_first(self) -> bool:
@@ -147,7 +147,7 @@ def _owner_has_dropped_the_url(outage: Outage) -> bool:
 
 def _program_is_at_fault(outage: Outage) -> bool:
     """Shoal cannot know of a mistake in a program that listens, before it gets requests."""
-    culprit = outage.reply.missed or next(reversed(outage.reply.path), None)
+    culprit = outage.reply.missed or outage.reply.caller
     flaws = (Flaw.ERRORS, Flaw.MAINTENANCE, Flaw.NO_NETWORK, Flaw.WRONG_PORT)
     is_cut_off = outage.story.ever(
         outage.lost, outage.began, lambda s: s.flaw is Flaw.NO_NETWORK
@@ -175,7 +175,7 @@ def _new_backend_is_starting(outage: Outage) -> bool:
 
 def _sidecar_is_not_scaled(outage: Outage) -> bool:
     """A sidecar has one replica by default. Rule 1 checks that the owner is told."""
-    return outage.reply.miss is Miss.NO_SIDECAR and outage.reply.path[-1].slot != 1
+    return outage.reply.miss is Miss.NO_SIDECAR and outage.reply.caller.slot != 1
 
 
 def _restart_must_stop_first(outage: Outage) -> bool:
@@ -229,7 +229,7 @@ def _kind_of(outage: Outage) -> str:
         "old-task-gets-new-port": is_of_ingress and miss is Miss.OTHER_PORT,
         "old-client-loses-backend": miss in (Miss.UNKNOWN_NAME, Miss.NO_TASK) and still_listens,
         "old-owner-loses-sidecar": miss is Miss.NO_SIDECAR
-        and outage.reply.path[-1].service not in files[-1],
+        and outage.reply.caller.service not in files[-1],
         "gap-not-announced": outage.stops_first,
         "task-serves-without-sidecar": miss is Miss.NO_SIDECAR,
         "sidecar-listens-before-owner": miss is Miss.NOT_LISTENING
