@@ -21,7 +21,7 @@ from manager.ingress.delivery import IngressDelivery
 from manager.orchestration.control_loop.table import TABLE
 from manager.state.mesh.topology import Topologies
 from manager.state.view import View
-from shoal.model.assignment import AssignedVolumes
+from shoal.model.assignment import AssignedVolumes, Assignments
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Object, Service, Task
 from shoal.model.shutdowns import NodeShutdown
@@ -129,7 +129,8 @@ def _nodes(scene: Scene) -> Iterable[str]:
         expected = TaskRules().added_to(view, expected)
         expected = IngressDelivery(view, serving.sealer).added_to(expected, name)
         expected = replace(expected, mesh_topology=Topologies(view).of(name))
-        if host.assignments != replace(expected, volumes=volumes.get(name, AssignedVolumes())):
+        expected = replace(expected, volumes=volumes.get(name, AssignedVolumes()))
+        if _in_effect(view, host.assignments) != _in_effect(view, expected):
             yield f"{name} was not told all"
         running = set(host.containers.running())
         wanted = {t.id for t in view.tasks_of_node(name) if t.status.state is TaskState.RUNNING}
@@ -139,6 +140,16 @@ def _nodes(scene: Scene) -> Iterable[str]:
         if left:
             yield f"{name} keeps containers of no task: {sorted(left)}"
     yield from _addresses(scene)
+
+
+def _in_effect(view: View, assignments: Assignments) -> Assignments:
+    """Leave out whether an ended task had a route: that only decides how it is stopped."""
+    ended = {task.id for task in map(view.task, assignments.tasks) if task and task.ended}
+    tasks = {
+        key: replace(task, routed=False) if key in ended else task
+        for key, task in assignments.tasks.items()
+    }
+    return replace(assignments, tasks=tasks)
 
 
 def _left_behind(host: Host) -> Iterable[str]:
