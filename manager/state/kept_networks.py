@@ -2,6 +2,7 @@
 
 from manager.state.view import View
 from shoal.model.apps.change_order import KeptNetworks, NamesByNetwork
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_on_host_network
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NetworkID
@@ -47,13 +48,26 @@ def has_own_networks(spec: ServiceSpec) -> bool:
 
 
 def kept_aliases(view: View, service: Service) -> dict[str, tuple[str, ...]]:
-    """Return what a service keeps beyond its spec, on the networks that still exist."""
+    """Return what a service keeps beyond its spec, on the networks that still exist.
+
+    A name that another service has taken over is not kept, so that no client gets the old one.
+    """
     record = view.keyed(KeptNetworks, service.id)
     if record is None or not has_own_networks(service.spec):
         return {}
+    taken = {
+        (identity, name.lower())
+        for other in view.services_of_app(app_of(service.spec.labels))
+        for identity, names in aliases_of(other.spec).items()
+        for name in names
+    }
+    free = {
+        identity: tuple(name for name in names if (identity, name.lower()) not in taken)
+        for identity, names in record.aliases.items()
+    }
     return {
         identity: names
-        for identity, names in missing_in(service.spec, record.aliases).items()
+        for identity, names in missing_in(service.spec, free).items()
         if (network := view.network(NetworkID(identity))) and not network.pending_delete
     }
 

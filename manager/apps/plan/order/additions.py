@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.canary.live_changes import with_dependencies
-from manager.apps.plan.order.change import AppChange, names_on
+from manager.apps.plan.order.change import AppChange, Circumstances, names_on
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.state.kept_networks import aliases_of, missing_in
 from manager.state.lifecycle.one_shots import is_reachable
@@ -21,18 +21,21 @@ _MAX_PROVIDERS = 32
 """For each service, so that the record of a large app's rollout stays small."""
 
 
-def with_providers(change: AppChange) -> dict[str, ServiceStep]:
+def with_providers(change: AppChange, known: Circumstances) -> dict[str, ServiceStep]:
     """Return the steps, each depending on the services that add a name which it needs."""
-    return _Additions(change).steps()
+    return _Additions(change, known).steps()
 
 
 class _Additions:
-    def __init__(self, change: AppChange) -> None:
+    def __init__(self, change: AppChange, known: Circumstances) -> None:
         self._change = change
         self._steps = dict(change.steps)
         self._adding = [step for step in change.steps.values() if self._adds_names(step)]
         self._callees: dict[str, set[str]] = {}
-        self._drops_service = any(s.action is Action.REMOVE for s in change.steps.values())
+        self._drops_server = any(
+            step.action is Action.REMOVE and name in known.listening
+            for name, step in change.steps.items()
+        )
 
     def _adds_names(self, step: ServiceStep) -> bool:
         if step.action in (Action.KEEP, Action.REMOVE) or is_job(step.spec):
@@ -71,13 +74,13 @@ class _Additions:
         """Whether the client needs the provider, as far as their specs show.
 
         A name that is only in the image shows nowhere. So a service with a domain or port is
-        taken to call a backend that moves, or that may replace a dropped one.
+        taken to call a backend that moves, or that may replace a dropped server.
         """
         if client.spec.name in self._callees_of(provider):
             return any(wait.service == provider.spec.name for wait in client.depends_on)
         if provider.spec.name in self._callees_of(client):
             return True
-        is_new = provider.before is None and not self._drops_service
+        is_new = provider.before is None and not self._drops_server
         return is_reachable(client.spec) and not (is_new or is_reachable(provider.spec))
 
     def _callees_of(self, step: ServiceStep) -> set[str]:

@@ -42,6 +42,7 @@ class Circumstances(NamedTuple):
         crowded: the services that get room only once the dropped ones are gone.
         refused: each dropped service with each service that cannot be written beside it.
         in_place: the services whose new tasks fit only in the place of the old ones.
+        tight: those of `in_place` that have room for both once the dropped ones are gone.
         stops_app: the app is stopped while its data is replaced.
         is_held: the rollout waits for `shoal promote`, without a time limit.
         is_whole: the plan gives all services of the project or version their specs.
@@ -54,6 +55,7 @@ class Circumstances(NamedTuple):
     crowded: frozenset[str] = frozenset()
     refused: frozenset[tuple[str, str]] = frozenset()
     in_place: frozenset[str] = frozenset()
+    tight: frozenset[str] = frozenset()
     stops_app: bool = False
     is_held: bool = False
     is_whole: bool = False

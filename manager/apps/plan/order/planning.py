@@ -98,7 +98,6 @@ class _Ordering:
         after = Draft(self._view)
         after.apply(self._changes)
         change = AppChange(self._view, after, steps)
-        change = AppChange(self._view, after, with_providers(change).values())
         known = self._with_room(change, known)._replace(refused=refused_pairs(change))
         servers = {s.spec.name for s in steps if s.before and is_reachable(s.before.spec)}
         affected = [s for s in change.steps.values() if may_be_interrupted(change, known, s)]
@@ -125,11 +124,18 @@ class _Ordering:
         beside = [one for one in self._changes if one.object.id not in dropped]
         later = after_changes(self._view, beside, self._now, self._ids)
         crowded = _without_room(later, change.steps) if dropped else frozenset()
+        in_place = self._in_place(later, reserving)
+        if not (dropped and (crowded or in_place)):
+            return known._replace(in_place=in_place)
+        later = after_changes(self._view, self._changes, self._now, self._ids)
+        crowded -= _without_room(later, change.steps)
+        anyway = self._in_place(later, reserving)
         if crowded:
-            later = after_changes(self._view, self._changes, self._now, self._ids)
-            crowded -= _without_room(later, change.steps)
-        in_place = (step.spec.name for step in reserving if self._stopped_first(later, step))
-        return known._replace(crowded=crowded, in_place=frozenset(in_place))
+            return known._replace(crowded=crowded | (in_place - anyway), in_place=anyway)
+        return known._replace(in_place=in_place, tight=in_place - anyway)
+
+    def _in_place(self, later: View, steps: Iterable[ServiceStep]) -> frozenset[str]:
+        return frozenset(step.spec.name for step in steps if self._stopped_first(later, step))
 
     def _stopped_first(self, later: View, step: ServiceStep) -> bool:
         """Whether a start-first update had to stop an old task to make room."""
@@ -144,9 +150,23 @@ class _Ordering:
 def _decide(
     change: AppChange, known: Circumstances
 ) -> tuple[tuple[ServiceStep, ...], list[str]]:
+    change = AppChange(change.view, change.after, with_providers(change, known).values())
+    known = _with_room_of_workers(change, known)
     drops = Drops(change, known)
     ordered = (replace(step, order=drops.orders[name]) for name, step in change.steps.items())
     return tuple(ordered), downtime(change, known, drops)
+
+
+def _with_room_of_workers(change: AppChange, known: Circumstances) -> Circumstances:
+    """Let updates wait for the room of dropped services, if those go first anyway."""
+    if any(
+        step.action is Action.REMOVE and name in known.listening and has_reservations(step.spec)
+        for name, step in change.steps.items()
+    ):
+        return known
+    return known._replace(
+        crowded=known.crowded | known.tight, in_place=known.in_place - known.tight
+    )
 
 
 def _without_room(view: View, names: Iterable[str]) -> frozenset[str]:
