@@ -75,13 +75,14 @@ class _Additions:
 
         A name that is only in the image shows nowhere. So a service with a domain or port is
         taken to call a backend that moves, or that may replace a dropped server.
+        Of two that name each other, it is taken to be the client.
         """
+        is_frontend = is_reachable(client.spec) and not is_reachable(provider.spec)
+        is_named = provider.spec.name in self._callees_of(client)
         if client.spec.name in self._callees_of(provider):
-            return any(wait.service == provider.spec.name for wait in client.depends_on)
-        if provider.spec.name in self._callees_of(client):
-            return True
-        is_new = provider.before is None and not self._drops_server
-        return is_reachable(client.spec) and not (is_new or is_reachable(provider.spec))
+            depends = any(wait.service == provider.spec.name for wait in client.depends_on)
+            return depends or (is_named and is_frontend and provider.before is not None)
+        return is_named or (is_frontend and (provider.before is not None or self._drops_server))
 
     def _callees_of(self, step: ServiceStep) -> set[str]:
         if step.spec.name not in self._callees:

@@ -65,3 +65,16 @@ def test_frontend_waits_for_an_unnamed_successor_only_of_a_server(listens):
         assert ("old" in names(shop)) is listens
 
     run()
+
+
+@with_canaries
+async def test_frontend_waits_for_a_moving_backend_that_names_it_too(cluster):
+    def version(network):
+        api = {"image": "slow", "environment": {"NEEDS": "http://web/"}, "networks": [network]}
+        return app(web=frontend(networks=[network]), api=api)
+
+    shop = cluster.shop
+    visitors = await visited(shop, version("one"))
+    assert (await shop.deploy(version("two"))).succeeded
+    assert not visitors.failures
+    visitors.assert_nothing_is_left()
