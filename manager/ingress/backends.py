@@ -64,7 +64,7 @@ def servers_of(
         if not is_backend(view, task):
             continue
         spec, own = _as_started(service, task, backend, server)
-        port = own.get("port") or _default_port(view, spec, task)
+        port = backend_port(view, spec, task, own)
         address = task_address(view, task)
         if port == 0 or not address:
             found.problem = _NO_PORT if address else _NO_ADDRESS
@@ -104,6 +104,11 @@ def task_address(view: View, task: Task) -> str:
     if node is not None and is_on_host_network(task_with_network(view, task).spec):
         return bracketed(node.addr)
     return next(iter(task.status.addresses), "")
+
+
+def backend_port(view: View, spec: ServiceSpec, task: Task, server: Options) -> int | None:
+    """Return a task's port for a backend's server options; 0 if missing, None if unknown."""
+    return server.get("port") or _default_port(view, spec, task)
 
 
 def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:

@@ -57,6 +57,15 @@ def takes_route(view: View, service: Service) -> bool:
     return bool(route_givers(view, service.spec.name, app_of(service.spec.labels)))
 
 
+def takes_domain(view: View, spec: ServiceSpec) -> bool:
+    """Whether a planned service has a domain and path that another one of its app has now."""
+    wanted = targets_of(routes_of(spec))
+    return any(
+        other.spec.name != spec.name and wanted & targets_of(routes_of(other.spec))
+        for other in (view.services_of_app(app_of(spec.labels)) if wanted else ())
+    )
+
+
 def app_routes(view: View, app: str) -> AppRoutes | None:
     """Return an app's record, if it is of the app's newest rollout."""
     if not app or (record := view.keyed(AppRoutes, app)) is None:

@@ -4,7 +4,8 @@ A row allows a gap only in these cases, and says which one applies:
 
 - the owner's `update_config` asks for it;
 - the old and the new task cannot share something, such as a volume or a port;
-- the service changes between replicated and global.
+- the service changes between replicated and global;
+- an added sidecar, or a service that gives up its domain, listens on a new port.
 """
 
 from typing import Any
@@ -202,8 +203,20 @@ SERVICES = [
     Edit("both_renamed_keeping_orphans", USUAL, RENAMED_BOTH),
     Edit("backend_split", USUAL, SPLIT, remove_orphans=True),
     Edit("backends_merged", SPLIT, USUAL, remove_orphans=True),
-    Edit("sidecar_added", USUAL, with_sidecar(web=2), default_canary=True),
-    Edit("sidecar_removed", with_sidecar(), app(NEW_WEB, web=frontend(2)), remove_orphans=True),
+    Edit(
+        "sidecar_added",
+        USUAL,
+        with_sidecar(web=2),
+        default_canary=True,
+        gap=("web",),  # the port of the sidecar
+    ),
+    Edit(
+        "sidecar_removed",
+        with_sidecar(),
+        app(NEW_WEB, web=frontend(2)),
+        remove_orphans=True,
+        gap=("web",),  # the rollback adds the sidecar
+    ),
     Edit("sidecar_owner_image", with_sidecar(), with_sidecar(web=2)),
     Edit("sidecar_image", with_sidecar(), with_sidecar(side=2), gap=("side",)),  # its port
     Edit("job_added", USUAL, with_job(2)),
@@ -321,6 +334,7 @@ COMBINATIONS = [
             web=backend(2, "api", environment=ON_8080, networks=BOTH_NETWORKS),
             api=backend(2, networks=BACK),
         ),
+        gap=("web",),  # its new port
     ),
 ]
 

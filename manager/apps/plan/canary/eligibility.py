@@ -2,6 +2,7 @@
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import can_overlap
+from manager.ingress.handover import takes_domain
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.tasks.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.orchestration.tasks.slots import compare_specs
@@ -45,16 +46,23 @@ def why_not_suited(view: View, spec: ServiceSpec, before: Service) -> str:
 
 
 def why_canary_is_missing(view: View, step: ServiceStep) -> str:
-    """Return why an update gets no canary although its owner may expect one, or "".
+    """Return why a step gets no canary although its owner may expect one, or "".
 
-    That is so for a service that the ingress serves, or that has `x-shoal-release`.
+    That is so for a service that the ingress serves, or that has `x-shoal-release`, unless
+    nothing has answered its requests before.
     """
-    if step.action is not Action.UPDATE or step.before is None:
-        return ""
     is_adjusted = any(name.startswith(RELEASE_LABELS) for name in step.spec.labels)
     is_served = routes_of(step.spec).reach_own_tasks and active_settings(view) is not None
+    if not (is_adjusted or is_served):
+        return ""
+    if step.action is Action.CREATE and takes_domain(view, step.spec):
+        return "it takes over a domain of another service"
+    if step.action is Action.RECREATE:
+        return "its mode changes"
+    if step.action is not Action.UPDATE or step.before is None:
+        return ""
     keeps_tasks = compare_specs(step.before.spec, step.spec)[1]
-    return why_not_meant(view, step) if (is_adjusted or is_served) and not keeps_tasks else ""
+    return "" if keeps_tasks else why_not_meant(view, step)
 
 
 def obstacle(view: View, spec: ServiceSpec, service: Service, version: AppVersion) -> str:

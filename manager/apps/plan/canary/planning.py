@@ -58,7 +58,8 @@ async def with_canaries(
     """Return the plan with the services that hold, and with what to tell of canaries."""
     options = target.intent.canary
     _check_options(options)
-    plan = replace(plan, notices=(*plan.notices, *_ended_hold(view, plan, options)))
+    notices = (*_ended_hold(view, plan, options), *_created_without_canary(view, target, plan))
+    plan = replace(plan, notices=(*plan.notices, *notices))
     if target.restores or not options.holds:
         return plan
     await require_canary_nodes(view, ask_agent)
@@ -89,6 +90,15 @@ def _ended_hold(view: View, plan: DeployPlan, options: CanaryOptions) -> Iterato
     is_repeated = (hold.app_version, hold.canary) == (plan.version.number, options)
     if not is_repeated:
         yield from ended_hold_notices(view, (service for _, service in canaries))
+
+
+def _created_without_canary(view: View, target: Target, plan: DeployPlan) -> Iterator[str]:
+    """Yield a notice for each created service that replaces one, which only the plan sees."""
+    if target.restores or target.intent.canary.skip:
+        return
+    for step in filter(_is_judged, plan.services):
+        if step.action is not Action.UPDATE and (why := why_canary_is_missing(view, step)):
+            yield f"service {short_name(step.spec)} gets no canary: {why}"
 
 
 def _is_judged(step: ServiceStep) -> bool:
@@ -146,7 +156,8 @@ async def automatic_notices(
         return []
     notices = []
     of_nodes: str | None = None
-    for step in filter(_is_judged, plan.services):
+    updates = (step for step in plan.services if step.action is Action.UPDATE)
+    for step in filter(_is_judged, updates):
         why = why_canary_is_missing(view, step)
         if not why:
             if step.before is None or why_not_meant(view, step):

@@ -18,6 +18,7 @@ from manager.state.view import View
 from manager.store.tables import Tables
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.apps.members.settings import (
+    Mention,
     config_setting,
     host_names,
     mentions_in,
@@ -166,6 +167,20 @@ class AppChange:
         named = _named_in(self.after, step.spec, self._new_owners)
         return named | {dependency.service for dependency in step.depends_on}
 
+    def called_ports(self, step: ServiceStep, callee: str) -> set[int]:
+        """Return the ports with which the new spec's settings name another service."""
+        mentions = _mentions(self.after, step.spec, self._new_owners)
+        return {one.port for one in mentions if one.service == callee and one.port}
+
+    @cached_property
+    def network_sidecars(self) -> Mapping[str, list[ServiceStep]]:
+        """By owner, the services that use its network after the change."""
+        sidecars: dict[str, list[ServiceStep]] = {}
+        for step in self.steps.values():
+            if step.action is not Action.REMOVE and (owner := network_owner(step.spec)):
+                sidecars.setdefault(owner, []).append(step)
+        return sidecars
+
     @cached_property
     def _new_owners(self) -> Mapping[str, list[str]]:
         return _owners(s.spec for s in self.steps.values() if s.action is not Action.REMOVE)
@@ -200,6 +215,10 @@ def _owners(specs: Iterable[ServiceSpec]) -> Mapping[str, list[str]]:
 
 def _named_in(view: View, spec: ServiceSpec, owners: Mapping[str, list[str]]) -> set[str]:
     """Return the other services that a service's variables, command or configs name."""
+    return {mention.service for mention in _mentions(view, spec, owners)} - {spec.name}
+
+
+def _mentions(view: View, spec: ServiceSpec, owners: Mapping[str, list[str]]) -> list[Mention]:
     container = spec.task_template.container_spec
     configs = {
         reference.config_name: config_setting(config.data)
@@ -207,5 +226,4 @@ def _named_in(view: View, spec: ServiceSpec, owners: Mapping[str, list[str]]) ->
         if (config := view.config(ConfigID(reference.config_id))) is not None
     }
     settings = settings_of(spec, configs)
-    named = {mention.service for one in settings for mention in mentions_in(one, owners)}
-    return named - {spec.name}
+    return [mention for setting in settings for mention in mentions_in(setting, owners)]

@@ -4,8 +4,10 @@ from collections.abc import Iterator
 
 from manager.apps.plan.order.change import AppChange, Circumstances, names_on
 from manager.apps.plan.order.drops import Drops
+from manager.apps.plan.order.early_requests import added_sidecar_gap, kept_route_gap
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.ingress.handover import takes_domain
 from manager.state.kept_networks import aliases_of, described, missing_in
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import downtime_warning
@@ -23,7 +25,6 @@ def downtime(change: AppChange, known: Circumstances, drops: Drops) -> list[str]
     return [
         downtime_warning(short_name(step.spec), gap)
         for step in change.steps.values()
-        if step.spec.name in known.listening and change.running(step)
         for gap in forecast.gaps(step)
     ]
 
@@ -35,7 +36,9 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
     if known.stops_app or step.action in (Action.REMOVE, Action.RECREATE):
         return True
     drops_names = missing_in(step.spec, change.present_aliases(step))
-    return bool(drops_names or _why_down(change, known, step))
+    return bool(
+        drops_names or _why_down(change, known, step) or added_sidecar_gap(change, step)
+    )
 
 
 def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
@@ -71,6 +74,15 @@ class _Forecast:
         self._drops = drops
 
     def gaps(self, step: ServiceStep) -> Iterator[str]:
+        change = self._change
+        if step.spec.name in self._known.listening and change.running(step):
+            yield from self._server_gaps(step)
+        elif step.action is Action.CREATE and not self._known.stops_app:
+            gap = added_sidecar_gap(change, step)
+            if gap and takes_domain(change.view, step.spec):
+                yield gap
+
+    def _server_gaps(self, step: ServiceStep) -> Iterator[str]:
         name = step.spec.name
         if self._known.stops_app:
             yield "it is unavailable while the app is stopped and its data is replaced"
@@ -83,6 +95,10 @@ class _Forecast:
                 yield (
                     why if is_moved else f"it is unavailable until its new task is ready: {why}"
                 )
+            elif gap := added_sidecar_gap(self._change, step):
+                yield gap
+            if gap := kept_route_gap(self._change, step, self._drops.orders[name].kept):
+                yield gap
             yield from self._port_gaps(step)
             yield from self._network_gaps(step)
             yield from self._left_out_gaps(step)

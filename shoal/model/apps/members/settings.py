@@ -14,6 +14,8 @@ from shoal.model.spec.task import ContainerSpec
 _HOST = re.compile(r"(?<![\w.-])(?<![^/]/)(?<!^/)\w[\w.-]*+(?!://)")
 """A word that may be a host: no part of a path, and no URL scheme."""
 _RANGE = re.compile(r"(?<![\w.-])([\w.-]{1,63})\{(\d{1,3})\.\.\.?(\d{1,3})\}([\w.-]{0,190})")
+_PORT = re.compile(r":([0-9]{1,5})(?![0-9])")
+_HTTP_PORT = 80
 _COMMENT = re.compile(r"^[ \t]*[#;%].*", re.MULTILINE)
 _NO_PEERS = re.compile(r"no_proxy|allowed|trusted|cors|origins|(user(name)?|password|_db)$")
 """The variables in which the name of a service is no host to connect to."""
@@ -33,11 +35,17 @@ class Setting(NamedTuple):
 
 
 class Mention(NamedTuple):
-    """A service's name in a setting; `context` is the key and the text before the name."""
+    """A service's name in a setting.
+
+    Attributes:
+        context: the key and the text before the name.
+        port: the number after the name, or the default of an HTTP URL; otherwise 0.
+    """
 
     service: str
     context: str
     has_port: bool
+    port: int
 
 
 def config_setting(data: bytes) -> Setting:
@@ -88,7 +96,11 @@ def mentions_in(setting: Setting, owners: Mapping[str, list[str]]) -> Iterator[M
             continue  # `pg_isready -U postgres`, or the program itself
         seen[host] += 1
         has_port = text[match.end() : match.end() + 1] == ":"
-        yield from (Mention(name, f"{setting.key} {before}", has_port) for name in services)
+        port = _HTTP_PORT if before.endswith("http://") and not has_port else 0
+        if number := _PORT.match(text, match.end()):
+            port = int(number[1])
+        context = f"{setting.key} {before}"
+        yield from (Mention(name, context, has_port, port) for name in services)
 
 
 def _expanded(match: re.Match[str]) -> str:

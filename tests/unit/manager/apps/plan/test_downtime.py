@@ -126,6 +126,93 @@ async def test_sidecar_is_announced_with_an_owner_that_stops_first(shop):
     assert gaps[-1].endswith("it shares a namespace with vpn, which stops first")
 
 
+SITE = {"image": "web:1", "x-shoal-domain": "shop.test:80"}
+
+
+def sidecar(owner="web", **more):
+    return {"image": "cache", "network_mode": f"service:{owner}", **more}
+
+
+@simulated
+async def test_sidecar_that_comes_with_new_tasks_of_its_owner_is_announced(shop):
+    await shop.deploy(app(web=SITE))
+    (gap,) = await planned(shop, app(web=SITE | NEW_IMAGE, cache=sidecar()))
+    assert gap == (
+        "web: requests that need its new sidecar cache fail until that listens, because new"
+        " tasks do not wait for an added sidecar. To avoid that, add the sidecar one deploy"
+        " earlier"
+    )
+    renamed = await planned(shop, app(site=SITE, cache=sidecar("site")))
+    assert renamed == [gap.replace("web:", "site:")]
+
+    await shop.deploy(app(web=SITE, cache=sidecar()))
+    assert not announced(shop)
+    await shop.deploy(app(web=SITE | NEW_IMAGE, cache=sidecar()))
+    assert not announced(shop)
+    await shop.deploy(app(web=SITE), remove_orphans=True)
+    await shop.rollback()
+    assert announced(shop) == [gap]
+
+
+@simulated
+async def test_added_sidecar_that_no_request_waits_for_is_not_announced(shop):
+    await shop.deploy(app(web=SITE, worker="worker"))
+    other_site = SITE | {"x-shoal-domain": "blog.test:80"}
+    for added in (
+        {"worker": "worker:2", "cache": sidecar("worker")},
+        {"blog": other_site, "cache": sidecar("blog")},
+        {"admin": sidecar(**{"x-shoal-domain": "admin.test:9000"})},
+        {"setup": sidecar(deploy={"mode": "replicated-job"})},
+    ):
+        assert not await planned(shop, app(**{"web": SITE | NEW_IMAGE} | added))
+
+
+@pytest.mark.parametrize(
+    ("old_port", "upstream", "image", "called"),
+    [
+        (80, "http://web:8080/", "web:2", 8080),
+        (8080, "http://web/", "web:2", 80),
+        (80, "http://web/", "web:2", None),
+        (8080, "web", "web:2", None),
+        (80, "web:80 web:9090", "web:2", None),
+        (80, "web:${PORT}", "web:2", None),
+        (80, "web:" + "9" * 5000, "web:2", None),
+        (80, "http://web:8080/", "web:1", None),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_service_that_gives_up_its_domain_and_port_is_announced(
+    old_port, upstream, image, called
+):
+    @simulated
+    async def run(shop):
+        await shop.deploy(app(web=SITE | {"x-shoal-domain": f"shop.test:{old_port}"}))
+        proxy = SITE | {"image": "proxy", "environment": {"UPSTREAM": upstream}}
+        expected = (
+            f"web: its domain fails until proxy is ready, unless its new tasks still listen on"
+            f" port {old_port}; proxy calls it on port {called}. To avoid that, listen on both"
+            " ports for one deploy"
+        )
+        gaps = await planned(shop, app(web=image, proxy=proxy))
+        assert gaps == ([expected] if called else [])
+
+    run()
+
+
+@simulated
+async def test_service_that_gives_up_its_domain_for_an_internal_network_is_announced(shop):
+    def behind_proxy(*networks):
+        web = {"image": "web:1", "networks": list(networks)}
+        document = app(web=web, proxy=SITE | {"networks": ["front", "back"]})
+        document["networks"]["back"] = {"internal": True}
+        return document
+
+    await shop.deploy(app(web=SITE))
+    assert not await planned(shop, behind_proxy("front", "back"))
+    (gap,) = await planned(shop, behind_proxy("back"))
+    assert gap.startswith("web: its domain fails until proxy is ready, because the ingress")
+
+
 def filling_a_node(shop, **more):
     """Return a server that is bound to one node, and reserves most of its memory."""
     node = shop.memory.nodes()[0]

@@ -146,6 +146,28 @@ async def test_changes_that_are_not_for_canaries_get_none(cluster: CanaryCluster
 
 
 @with_canaries
+async def test_deploy_says_why_a_replacing_service_gets_no_canary(cluster: CanaryCluster):
+    shop = cluster.shop
+
+    async def lines(canary=None, **services):
+        options = {"canary": canary or CanaryOptions(), "remove_orphans": True}
+        assert (await shop.deploy(project(**services), **options)).succeeded
+        return [line for line in shop.notices.splitlines() if "canary" in line]
+
+    assert not await lines(web=web("old", "a.test"))
+    assert await lines(site=web("new", "a.test"), blog=web("old", "b.test")) == [
+        "service site gets no canary: it takes over a domain of another service"
+    ]
+    assert await lines(site=web("new", "a.test", deploy={"mode": "global"})) == [
+        "service site gets no canary: its mode changes"
+    ]
+    assert not await lines(CanaryOptions(skip=True), web=web("old", "a.test"))
+    assert not await lines(off=web("new", "a.test", deploy={"labels": {JUDGE_LABEL: "off"}}))
+    assert (await shop.rollback()).succeeded
+    assert "canary" not in shop.notices
+
+
+@with_canaries
 async def test_deploy_says_why_release_settings_have_no_effect(cluster: CanaryCluster):
     def worker(image: str, duration: str):
         return project(job={"image": image, "deploy": {"labels": {DURATION_LABEL: duration}}})
