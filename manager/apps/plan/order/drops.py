@@ -240,7 +240,7 @@ def need_of(
     for name, step in steps.items():
         if not step.order.is_client:
             continue
-        if step.action is Action.REMOVE and (not step.order.stays or kind_of(step) >= dropped):
+        if step.action is Action.REMOVE and step.order.stays and kind_of(step) >= dropped:
             continue
         if states[name].phase is Phase.FAILED:
             failed.append(name)

@@ -78,3 +78,13 @@ async def test_frontend_waits_for_a_moving_backend_that_names_it_too(cluster):
     assert (await shop.deploy(version("two"))).succeeded
     assert not visitors.failures
     visitors.assert_nothing_is_left()
+
+
+@with_canaries
+async def test_dropped_backend_stays_until_a_dropped_worker_has_stopped(cluster):
+    shop = cluster.shop
+    worker = {"image": "draining", "environment": {"NEEDS": "http://queue/"}}
+    visitors = await visited(shop, app(web=frontend(), api="api", worker=worker, queue="queue"))
+    assert (await shop.deploy(app(web=frontend(), api="api"), **REMOVING)).succeeded
+    assert not visitors.failures
+    assert names(shop) == {"web", "api"}
