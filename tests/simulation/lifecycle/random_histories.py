@@ -190,7 +190,7 @@ class _Writer:
         if service.kind is Kind.JOB:
             return
         is_called = any(name in other.depends_on for other in file.values())
-        if not service.urls and not service.volume and not service.depends_on:
+        if not service.urls and not service.volume and not service.needs:
             yield without(file, name)
         if service.owner:
             return

@@ -93,7 +93,10 @@ def _connections(story: Story, command: Command) -> Findings:
 
 
 def _missing_canaries(story: Story, command: Command) -> Findings:
-    """If a deploy gives a service with a domain a new image without a canary, it says so."""
+    """If a deploy gives a service with a domain a new image without a canary, it says so.
+
+    It is enough to say that the service is removed and created again.
+    """
     is_expected = command.verb == "deploy" and "--no-canary" not in command.flags
     if not is_expected or command.says("canary") or not story.is_undisturbed(command):
         return
@@ -103,7 +106,8 @@ def _missing_canaries(story: Story, command: Command) -> Findings:
         is_updated = any(
             r.service == name and r.program.release != service.release for r in old
         )
-        if is_updated and service.is_judged:
+        is_recreated = command.says(f"downtime: service {name}: ", "creates it again")
+        if is_updated and service.is_judged and not is_recreated:
             yield "missing-canary-not-said", f"gave {name} no canary, and did not say so"
 
 

@@ -29,7 +29,9 @@ def _at_once(story: Story, jobs: list[Run]) -> Iterator[Failure]:
             faults = story.faults_in(first.began, second.began)
             if not any(fault.kind in SILENT_HOSTS for fault in faults):
                 kind = "job-doubled-by-lost-daemons" if faults else "job-runs-twice-at-once"
-                if first.end is End.STOPPED and first.ended < second.began + AFTERWARDS:
+                recent = story.changes(second.began - AFTERWARDS, second.began)
+                is_replaced = any(command.verb in RELEASES for command in recent)
+                if is_replaced and first.ended < second.began + AFTERWARDS:
                     kind = "job-starts-while-old-run-stops"
                 yield Failure(4, kind, second.began, f"{second} starts beside {first}")
 
