@@ -150,6 +150,12 @@ async def owner_of_a_sidecar_is_renamed(owner: Owner) -> None:
 
 
 @history()
+async def owner_of_a_sidecar_changes_its_port_and_drops_a_backend(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SHOP, "web"))
+    await owner.deploy(released(without(file, "api"), "web", port=8080), "--remove-orphans")
+
+
+@history()
 async def backend_moves_to_another_network(owner: Owner) -> None:
     await owner.deploy(SHOP)
     await owner.deploy(moved_to_network(SHOP, "api", "back"))
