@@ -16,11 +16,6 @@ class Known(NamedTuple):
 
 
 KNOWN = {
-    "backend-dropped-under-owner-of-sidecar": Known(
-        2,
-        "owner_of_a_sidecar_changes_its_port_and_drops_a_backend",
-        "A dropped backend is removed while an old client serves on for a slow new sidecar.",
-    ),
     "drain-stops-all-replicas": Known(
         2,
         "node_with_both_replicas_is_drained",

@@ -238,7 +238,7 @@ def need_of(
     """Return which clients of a rollout still need something that its version drops."""
     failed, unfinished = [], []
     for name, step in steps.items():
-        if not step.order.is_client:
+        if not step.order.is_client and not _is_sidecar_of_client(step, steps):
             continue
         if step.action is Action.REMOVE and step.order.stays and kind_of(step) >= dropped:
             continue
@@ -249,6 +249,14 @@ def need_of(
     if failed:
         return Needed(Need.LASTING, tuple(failed))
     return Needed(Need.UNTIL_REPLACED, tuple(unfinished)) if unfinished else Needed(Need.NONE)
+
+
+def _is_sidecar_of_client(step: ServiceStep, steps: Mapping[str, ServiceStep]) -> bool:
+    """A client's old task serves on until the sidecars of its successor are ready."""
+    owners = (steps[name] for name in owner_names(step.spec) if name in steps)
+    return step.action is not Action.REMOVE and any(
+        owner.order.is_client and owner.action is not Action.REMOVE for owner in owners
+    )
 
 
 def _has_stopping_task(view: View, name: str, alarm: Alarm) -> bool:

@@ -221,9 +221,6 @@ def _kind_of(outage: Outage) -> str:
     symptoms = {
         "drain-stops-all-replicas": not outage.commands(*RELEASES, "restart")
         and story.closed_nodes(outage.began, outage.began),
-        "backend-dropped-under-owner-of-sidecar": lost not in files[-1]
-        and miss is Miss.UNKNOWN_NAME
-        and SIDECAR in outage.reply.caller.program.needs,
         "dropped-service-goes-first": lost not in files[-1],
         "route-moves-too-early": is_of_ingress
         and lost in files[-1]
