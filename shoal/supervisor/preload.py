@@ -75,6 +75,7 @@ SHARED_MODULES = (
     "shoal.model.capabilities",
     "shoal.model.logs.search",
     "shoal.model.apps.lifecycle",
+    "shoal.model.apps.listening_ports",
     "shoal.model.apps.names",
     "shoal.model.apps.port_addresses",
     "shoal.model.apps.versions",
