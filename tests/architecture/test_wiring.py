@@ -33,8 +33,7 @@ PARTS = {"access", "backend", "operations", "parts", "m"}
 """The names under which code holds the parts of a manager."""
 ASSIGNED = {
     "no issuer runs there, so the client must not wait for certificates": (
-        "tests/simulation/app_model/cluster.py: operations.certificates.statuses",
-        "tests/unit/manager/automation/git/git_cluster.py: operations.certificates.statuses",
+        "tests/unit/manager/apps/canary_cluster.py: operations.certificates.statuses",
     ),
     "this `backend` is a test's substitute for the registrar of nodes": tuple(
         f"tests/unit/shoal/common/cluster/test_join_client.py: backend.{name}"

@@ -37,7 +37,11 @@ from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.control_loop import ROWS
 from tests.unit.manager.api.manager_api import Manager, running_manager
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of
-from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abilities
+from tests.unit.manager.apps.canary_cluster import (
+    CanaryCluster,
+    await_no_certificates,
+    report_abilities,
+)
 
 
 class Cluster(AppCluster):
@@ -56,7 +60,7 @@ class Cluster(AppCluster):
         self._ids = SeededIds(9)
         self._leading: list[asyncio.Task[None]] = []
         self._secrets: dict[str, str] = {}
-        manager.operations.certificates.statuses = list  # no issuer runs, so await none
+        await_no_certificates(manager)
         manager.outside.probe_service = _probe
         manager.agents.connect = serving_agent(self.answer)
 

@@ -150,6 +150,11 @@ async def report_abilities(manager: Manager, *entries: tuple[str, str]) -> None:
     await asyncio.sleep(1)
 
 
+def await_no_certificates(manager: Manager) -> None:
+    """Keep clients from waiting for certificates, since no issuer runs."""
+    manager.operations.certificates.statuses = list
+
+
 async def turn_on_ingress(manager: Manager) -> None:
     await report_abilities(manager, OWN_CAPABILITIES)
     await manager.operations.ingress.turn_on(IngressSpec())

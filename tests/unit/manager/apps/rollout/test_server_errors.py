@@ -9,7 +9,7 @@ from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.defaults import image_of
 from shoal.model.ingress.routes import urls_of
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
-from tests.unit.manager.apps.canary_cluster import turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import await_no_certificates, turn_on_ingress
 from tests.unit.manager.apps.lifecycle.test_first_starts import timed
 from tests.unit.manager.apps.placed_apps import volume
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave, stored
@@ -41,7 +41,7 @@ async def serve(shop: AppCluster, seconds: float = 0.02) -> None:
 
     await turn_on_ingress(shop.manager)
     shop.manager.outside.probe_service = probe
-    shop.manager.operations.certificates.statuses = list
+    await_no_certificates(shop.manager)
 
 
 def address_states(shop: AppCluster) -> list[str]:

@@ -21,7 +21,11 @@ from shoal.model.git.jobs import Failed
 from tests.doubles.git_jobs import URL, GitServer
 from tests.simulation.app_model.connections import connect, serving_agent
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
-from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abilities
+from tests.unit.manager.apps.canary_cluster import (
+    CanaryCluster,
+    await_no_certificates,
+    report_abilities,
+)
 
 UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
 
@@ -110,7 +114,7 @@ def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], 
     async def run(shop: AppCluster) -> None:
         manager = shop.manager
         manager.agents.connect = serving_agent(shop.answer)
-        manager.operations.certificates.statuses = list
+        await_no_certificates(manager)
         await report_abilities(manager, OWN_CAPABILITIES)
         async with (
             EngineServer(manager.router(), identify=forwarded_caller) as server,
