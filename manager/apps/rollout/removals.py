@@ -4,8 +4,10 @@ from collections.abc import Callable, Iterable
 from functools import cache
 
 from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
+from manager.apps.plan.steps import Action
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
+from manager.apps.rollout.takers import Takers
 from manager.ingress.handover import holds_route
 from manager.state.kept_networks import aliases_of, described, kept_aliases
 from shoal.model.apps.change_order import KeptNetworks
@@ -26,10 +28,11 @@ class Removals:
     """
 
     def __init__(
-        self, at: Situation, services: Peers, is_deferred: Callable[[str], bool]
+        self, at: Situation, services: Peers, takers: Takers, is_deferred: Callable[[str], bool]
     ) -> None:
         self._at, self._view = at, at.view
         self._services = services
+        self._takers = takers
         self._first = [
             service
             for name, service in services.items()
@@ -45,19 +48,41 @@ class Removals:
     def delays(self, service: ServiceDecider) -> bool:
         """Whether a service may not be written or removed yet. If so, it shows why."""
         order = service.step.order
-        if order.awaits_removals and (left := [s.name for s in self._first if not s.is_done]):
-            service.wait_for(f"{first_names(left, _NAMED)} to be removed")
+        if order.awaits_removals and self._awaits_removals(service):
             return True
-        if not order.stays:
+        if not order.serves_on:
             return False
-        need, clients = self._need(kind_of(service.step))
-        if need is Need.NONE and service.service and holds_route(self._view, service.service):
-            need, clients = self._need_of_route()
+        if order.takers:
+            need, clients = self._takers.need(service.step.spec.name)
+        else:
+            need, clients = self._need_of_clients(service)
         if need is Need.UNTIL_REPLACED:
             service.wait_for(f"{self._listed(clients)} to be deployed")
         elif need is Need.LASTING:
             self._leave(service, self._listed(clients))
         return need is not Need.NONE
+
+    def _awaits_removals(self, service: ServiceDecider) -> bool:
+        name, left = service.step.spec.name, []
+        is_changed = service.step.action is not Action.KEEP
+        for dropped in self._first:
+            takers = dropped.step.order.takers
+            if takers and name not in takers and name in self._takers.prerequisites:
+                continue
+            if not dropped.is_done:
+                left.append(dropped.name)
+            elif is_changed and name in takers and dropped.phase is Phase.FAILED:
+                service.skip(f"{dropped.name} keeps running, and is in its way")
+                return True
+        if left:
+            service.wait_for(f"{first_names(left, _NAMED)} to be removed")
+        return bool(left)
+
+    def _need_of_clients(self, dropped: ServiceDecider) -> Needed:
+        needed, service = self._need(kind_of(dropped.step)), dropped.service
+        if needed.need is Need.NONE and service and holds_route(self._view, service):
+            return self._need_of_route()
+        return needed
 
     def _need_of_route(self) -> Needed:
         """The ingress may keep a route that the dropped service's spec no longer shows."""

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.apps.compose.app_spec import Condition
+from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
 from manager.apps.rollout.reporting.failures import failed_state
@@ -330,23 +330,31 @@ class ServiceDecider:
         awaited = []
         for dependency in self._planned.depends_on:
             other = others[dependency.service]
-            if other.phase is Phase.HELD and self._goes_before_promotion():
-                continue  # the old version of the other service is running
             if other.phase is Phase.WAITING and dependency.service in running_peers:
                 continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
-                if dependency.service in self._planned.order.providers and not other.is_done:
-                    awaited.append(f"{other.name} to be ready")
-                elif not (other.meets(dependency.condition) or self._may_join(other)):
-                    awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
-                elif self._would_reach_old_task(other):
-                    awaited.append(f"the old tasks of {other.name} to stop")
+                awaited += filter(None, [self.awaited(dependency, others)])
             elif dependency.required and self._planned.action is not Action.KEEP:
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
             self.wait_for(", ".join(awaited))
         return not awaited
+
+    def awaited(self, dependency: Dependency, others: Peers) -> str:
+        """Return what a dependency has yet to do; "" if nothing, or if it has failed."""
+        other = others[dependency.service]
+        if other.is_done:
+            return ""
+        if other.phase is Phase.HELD and self._goes_before_promotion():
+            return ""  # the old version of the other service is running
+        if dependency.service in self._planned.order.providers:
+            return f"{other.name} to be ready"
+        if not (other.meets(dependency.condition) or self._may_join(other)):
+            return f"{other.name} to {_AWAITED[dependency.condition]}"
+        if self._would_reach_old_task(other):
+            return f"the old tasks of {other.name} to stop"
+        return ""
 
     def _would_reach_old_task(self, other: "ServiceDecider") -> bool:
         """Whether this job would run again for a task that a start-first update then stops."""

@@ -18,6 +18,7 @@ from manager.apps.rollout.removals import Removals
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.rollout.service_judge import ServiceJudge
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
+from manager.apps.rollout.takers import Takers
 from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
 from manager.orchestration.updates.rollback_target import earlier_working_spec
@@ -74,7 +75,8 @@ class _Pass:
             members[0].name: MemberTurns(at, members, self.services, is_busy=is_busy)
             for members in at.rollout.groups
         }
-        self._removals = Removals(at, self.services, self._awaits_promotion)
+        takers = Takers(at.rollout, self.services, self._lost_storage)
+        self._removals = Removals(at, self.services, takers, self._awaits_promotion)
 
     def run(self) -> States:
         at, services = self._at, self.services.values()

@@ -19,6 +19,8 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
         providers: the dependencies that must succeed first, because only their new version
             has a name that this service needs.
         awaits_removals: it is written after the dropped services that do not stay are gone.
+            What a taker waits for is written before the services that have takers are gone.
+        takers: it is dropped and in the way of these, so it is removed once they could begin.
         stays: it is dropped, but removed only after the clients.
         kept: the networks and aliases that its new spec drops, and that it keeps meanwhile.
         keeps_earlier: the rollout leaves out possible clients of what an earlier one has kept.
@@ -30,12 +32,18 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     is_client: bool = False
     providers: tuple[str, ...] = ()
     awaits_removals: bool = False
+    takers: tuple[str, ...] = ()
     stays: bool = False
     kept: NamesByNetwork = {}
     keeps_earlier: bool = False
     cuts_off: tuple[str, ...] = ()
     is_final: bool = False
     old_spec: ServiceSpec | None = None
+
+    @property
+    def serves_on(self) -> bool:
+        """Whether a dropped service keeps running while other steps are written."""
+        return self.stays or bool(self.takers)
 
 
 class RolloutOrder(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -91,6 +91,9 @@ class Drops:
         if is_server and conflicts:
             self.first[name] = next(iter(conflicts.values()))
             self._cut_off_callers(dropped)
+            needed = with_dependencies(change.steps, conflicts) - {name, *conflicts}
+            if needed and not self._known.stops_app:
+                self._set(name, takers=tuple(conflicts))
         for other, step in change.steps.items():
             if other in conflicts or step.action is Action.CREATE:
                 self._set(other, awaits_removals=True)
@@ -173,7 +176,7 @@ class Drops:
             for other, networks in change.old_clients.items()
             if other != name and other not in step.order.providers
             if names_on(name, present, networks) - names_on(name, wanted, networks)
-            if change.steps[other].action is not Action.REMOVE or self.orders[other].stays
+            if change.steps[other].action is not Action.REMOVE or self.orders[other].serves_on
         }
         for network in dropped:
             if clients := [other for other in losing if network in losing[other]]:
