@@ -28,7 +28,7 @@ class WorkingUrls:
 
     def __init__(self, operations: Operations, rollout: AppRollout) -> None:
         self._operations = operations
-        self._view = view = operations.memory
+        view = operations.memory
         self._rollout = rollout
         self._is_done = asyncio.Event()
         timers = view.keyed(RolloutTimers, rollout.app)
@@ -38,14 +38,15 @@ class WorkingUrls:
             t.restarts is not None for t in timers.services.values()
         )
         self._urls = set(timers.working_urls if timers and (is_own or has_written) else ())
-        if rollout.canary.skip or not rollout.changed or (is_own and self._urls):
-            self._is_done.set()
+        is_known = rollout.canary.skip or not rollout.changed or (is_own and self._urls)
+        services = () if is_known else view.services_of_app(rollout.app)
+        self._unprobed = [service for service in services if _is_visited(view, service)]
+        # The timers are first stored after the head start, so a new leader gives no second one.
+        self._needs_head_start = bool(self._unprobed) and not is_own
 
     async def find(self) -> None:
-        if not self._is_done.is_set():
-            services = self._view.services_of_app(self._rollout.app)
-            await run_all(self._probe(s) for s in services if _is_visited(self._view, s))
-            self._is_done.set()
+        await run_all(map(self._probe, self._unprobed))
+        self._is_done.set()
 
     async def _probe(self, service: Service) -> None:
         probes = await self._operations.probe_service(service)
@@ -55,10 +56,10 @@ class WorkingUrls:
 
     async def precede(self, rollout: Rollout) -> None:
         """Wait only if the first writes may end an old task before it has answered."""
-        if any(
+        if self._needs_head_start and any(
             step.action in (Action.REMOVE, Action.RECREATE)
             or update_rule(step.spec).order is not UpdateOrder.START_FIRST
-            or adopted_volumes(self._view, step.before)
+            or adopted_volumes(self._operations.memory, step.before)
             for step in rollout.steps.values()
             if step.before is not None and step.action is not Action.KEEP
         ):
