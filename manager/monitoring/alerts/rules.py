@@ -9,6 +9,7 @@ from manager.state.serving import is_down
 from manager.state.view import View, is_lost
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
+    KEPT_NETWORKS,
     NO_QUORUM,
     NO_REPORT,
     OF_CRON_RUN,
@@ -48,7 +49,15 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
-_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT, OF_UPDATE, OF_CRON_RUN, OUTSIDE_VOLUMES)
+_RISK_IDS = (
+    PARTLY_UPDATED,
+    KEPT_NETWORKS,
+    ON_ONE_NODE,
+    OF_GIT,
+    OF_UPDATE,
+    OF_CRON_RUN,
+    OUTSIDE_VOLUMES,
+)
 _UNREACHABLE = "unreachable/"
 _FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/", OF_INGRESS_PATH)
 """With a node's ID, the start of the IDs of problems that only its report shows."""

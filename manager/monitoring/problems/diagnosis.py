@@ -30,6 +30,7 @@ from manager.monitoring.problems.floating_ip import floating_ip_problems, is_pau
 from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.host_reports import reported_problems
 from manager.monitoring.problems.ingress_paths import broken_paths, closed_task_ports
+from manager.monitoring.problems.kept_networks import still_kept_networks
 from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.missing_backends import (
@@ -105,6 +106,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *(_of_service(view, group, facts) for group in by_id.values()),
         *killed_processes(view, facts, troubled),
         *partial_updates(view, facts, troubled),
+        *still_kept_networks(view),
         *canary_problems(view, facts, troubled),
         *slow_canaries(view, facts),
         *services_at_max(view, facts, troubled),
