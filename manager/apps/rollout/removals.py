@@ -67,7 +67,7 @@ class Removals:
         is_changed = service.step.action is not Action.KEEP
         for dropped in self._first:
             takers = dropped.step.order.takers
-            if takers and name not in takers and name in self._takers.prerequisites:
+            if takers and name not in takers:
                 continue
             if not dropped.is_done:
                 left.append(dropped.name)

@@ -54,7 +54,7 @@ class Takers:
                 yield wait.service
 
     @cached_property
-    def prerequisites(self) -> set[str]:
+    def _prerequisites(self) -> set[str]:
         """The takers, and all steps that one of them may wait for."""
         takers = (name for step in self._steps.values() for name in step.order.takers)
         return _reached(takers, self._awaited_by)
@@ -63,7 +63,7 @@ class Takers:
     def _waiters(self) -> defaultdict[str, set[str]]:
         """By step, the prerequisites that may wait for it."""
         waiters = defaultdict[str, set[str]](set)
-        for name in self.prerequisites:
+        for name in self._prerequisites:
             for other in self._awaited_by(name):
                 waiters[other].add(name)
         return waiters

@@ -67,7 +67,7 @@ async def test_server_answers_under_new_leaders_until_a_slow_dependency_is_ready
         edited = app(site=frontend("b", **port()), b="slow", other=server(9000))
         deploy = shop.start(replace_with(shop, edited))
         await asyncio.sleep(20)
-        assert names(shop) == {"web", "api", "b"}
+        assert names(shop) == {"web", "api", "b", "other"}
         assert not visitors.failures
         assert (await deploy).succeeded
     assert names(shop) == {"site", "b", "other"}
