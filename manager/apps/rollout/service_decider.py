@@ -327,7 +327,7 @@ class ServiceDecider:
 
     def _may_begin(self, others: Peers, running_peers: Container[str]) -> bool:
         """Whether the `depends_on` conditions are met; unchanged services wait too."""
-        awaited = []
+        awaited: list[str] = []
         for dependency in self._planned.depends_on:
             other = others[dependency.service]
             if other.phase is Phase.WAITING and dependency.service in running_peers:
