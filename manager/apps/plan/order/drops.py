@@ -93,10 +93,21 @@ class Drops:
             self._cut_off_callers(dropped)
             needed = with_dependencies(change.steps, conflicts) - {name, *conflicts}
             if needed and not self._known.stops_app:
-                self._set(name, takers=tuple(conflicts))
+                callers = self._new_callers_of_names(dropped) - needed - conflicts.keys()
+                self._set(name, takers=(*conflicts, *sorted(callers)))
         for other, step in change.steps.items():
             if other in conflicts or step.action is Action.CREATE:
                 self._set(other, awaits_removals=True)
+
+    def _new_callers_of_names(self, dropped: ServiceStep) -> set[str]:
+        """Return the new services that would reach a dropped one instead of its successor."""
+        change, steps = self._change, self._change.steps
+        heirs = {name for name in steps if change.taken_names(dropped.spec, steps[name])}
+        return {
+            name
+            for name, step in steps.items()
+            if step.action is Action.CREATE and not heirs.isdisjoint(change.new_callees(step))
+        }
 
     def _cut_off_callers(self, dropped: ServiceStep) -> None:
         """Note whose old version calls a dropped service that goes first.

@@ -25,3 +25,15 @@ def test_new_service_starts_while_a_server_waits_for_a_backend_that_may_need_it(
         assert names(shop) == {"site", "api", "helper"}
 
     run()
+
+
+@simulated
+async def test_new_client_of_a_name_waits_until_the_old_server_with_that_name_is_gone(shop):
+    await shop.deploy(app(db={"image": "db", **PORT}))
+    successor = after("db", "init") | {"networks": {"default": {"aliases": ["db"]}}}
+    worker = {"image": "worker", "environment": {"DATABASE_URL": "postgres://db/shop"}}
+    deploy = shop.start(shop.deploy(app(pg=successor, init="slow", worker=worker), **REMOVING))
+    await asyncio.sleep(20)
+    assert names(shop) == {"db", "init"}
+    assert (await deploy).succeeded
+    assert names(shop) == {"pg", "init", "worker"}
