@@ -5,7 +5,7 @@ A row allows a gap only in these cases, and says which one applies:
 - the owner's `update_config` asks for it;
 - the old and the new task cannot share something, such as a volume or a port;
 - the service changes between replicated and global;
-- an added sidecar, or a service that gives up its domain, listens on a new port.
+- the program that gives up its domain changes its own port.
 """
 
 from typing import Any
@@ -208,14 +208,12 @@ SERVICES = [
         USUAL,
         with_sidecar(web=2),
         default_canary=True,
-        gap=("web",),  # the port of the sidecar
     ),
     Edit(
         "sidecar_removed",
         with_sidecar(),
         app(NEW_WEB, web=frontend(2)),
         remove_orphans=True,
-        gap=("web",),  # the rollback adds the sidecar
     ),
     Edit("sidecar_owner_image", with_sidecar(), with_sidecar(web=2)),
     Edit("sidecar_image", with_sidecar(), with_sidecar(side=2), gap=("side",)),  # its port
