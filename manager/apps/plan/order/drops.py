@@ -267,7 +267,7 @@ def need_of(
 
 def _is_sidecar_of_client(step: ServiceStep, steps: Mapping[str, ServiceStep]) -> bool:
     """A client's old task serves on until the sidecars of its successor are ready."""
-    owners = (steps[name] for name in owner_names(step.spec) if name in steps)
+    owners = filter(None, map(steps.get, owner_names(step.spec)))
     return step.action is not Action.REMOVE and any(
         owner.order.is_client and owner.action is not Action.REMOVE for owner in owners
     )
