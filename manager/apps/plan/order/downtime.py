@@ -104,7 +104,7 @@ class _Forecast:
             yield from self._left_out_gaps(step)
 
     def _port_gaps(self, step: ServiceStep) -> Iterator[str]:
-        """A port that is only dropped is meant to close."""
+        """A port that no service publishes any more is meant to close."""
         old, new = _published(step.before.spec) if step.before else set(), _published(step.spec)
         for port in sorted(old - new):
             takers = [
@@ -116,12 +116,6 @@ class _Forecast:
                 yield (
                     f"port {port} is unavailable until {takers[0]} is ready, because two"
                     " services cannot publish it at once"
-                )
-            elif new - old:
-                yield (
-                    f"port {port} closes as soon as the update begins, before clients can"
-                    f" change to {first_names(sorted(new - old), _NAMED)}. To avoid that,"
-                    " publish both for one deploy"
                 )
 
     def _network_gaps(self, step: ServiceStep) -> Iterator[str]:

@@ -44,7 +44,7 @@ async def planned(shop, document):
         (server(), {"ports": ports((8000, 8080))}, ""),
         (server(), {"ports": ports((8000, 80), (9000, 80))}, ""),
         (server(), {"ports": []}, ""),
-        (server(), {"ports": ports((9000, 80))}, "publish both for one deploy"),
+        (server(), {"ports": ports((9000, 80))}, ""),
         (server(volumes=volume()), NEW_IMAGE, "set x-shoal-overlap: true"),
         (server(volumes=volume()), {"deploy": {"labels": {"a": "b"}}}, ""),
         (server(volumes=volume()), NEW_IMAGE | {"x-shoal-overlap": True}, ""),
