@@ -26,5 +26,5 @@ def second_tries(view: View, fetched_at: Mapping[str, datetime]) -> Iterator[Gro
         for tasks in by_slot(view.tasks_of_service(service.id)).values():
             rejected = [task for task in tasks if task.status.state is TaskState.REJECTED]
             early = [task for task in rejected if task.created_at <= since and not task.wanted]
-            if is_finished(tasks) and last_task(tasks) in early:
+            if is_finished(view, tasks) and last_task(tasks) in early:
                 yield Group(tuple(map(Delete, early)), "its image is back")

@@ -25,6 +25,7 @@ from manager.dispatcher.assignments.secrets_and_configs import (
 )
 from manager.ingress.backends import is_routed, routed_ports
 from manager.state.lifecycle.dockerenv import default_of
+from manager.state.lifecycle.restart_policy import restart_rule_of
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
 from manager.state.serving import is_deployed_app, is_last_to_stop
@@ -54,7 +55,6 @@ from shoal.model.defaults import (
     is_host_port,
     is_on_host_network,
     protocol_of,
-    restart_rule,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, Service, Task
@@ -354,7 +354,7 @@ def _assigned(
         host_network=is_on_host_network(spec.task_template),
         run_options=run_options(spec.labels),
         namespace_owners=owners.by_service if owners is not None else {},
-        restart_condition=restart_rule(spec).condition.value,
+        restart_condition=restart_rule_of(view, spec).condition.value,
         attached=task.attached.container_id if task.attached is not None else "",
         dockerenv=default_of(view, view.service(task.service_id)).value,
     )

@@ -53,7 +53,7 @@ def create_successor(
     changes: list[Change] = [
         make.stop(task, "its update was cancelled") for task in others if task.wanted
     ]
-    if not is_finished(tried):
+    if not is_finished(make.view, tried):
         changes.append(make.create(slot_key, lost, reason=f"replaces task {lost.id}: {why}"))
     return [Group(tuple(changes), why)] if changes else []
 

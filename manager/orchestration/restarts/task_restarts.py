@@ -224,7 +224,7 @@ def _restart(
                 reason=_restart_reason(newest),
             )
         )
-    elif not is_finished(tasks):
+    elif not is_finished(make.view, tasks):
         # Remove the successors that it outlived: as the slot's last tasks, they would cause a
         # restart.
         changes.extend(
@@ -239,7 +239,7 @@ def _restart_delay(make: TaskMaker, ended: Task, tasks: Sequence[Task]) -> timed
     """Return how long the replacement of an ended task waits; None if it gets none."""
     if ended.wanted and is_blamed_on_node(make.view, ended):
         return timedelta()
-    if may_restart(ended, tasks) or (
+    if may_restart(make.view, ended, tasks) or (
         start_error(ended) and is_restoring(make.view, make.service)
     ):
         return max(

@@ -73,7 +73,7 @@ def _for_node(
     slot_key: SlotKey = (0, str(node.id))
     if any(task.wanted for task in tasks):
         return heal(make, slot_key, tasks)
-    is_over = is_finished(tasks) and not was_stopped_while_unhealthy(tasks[-1])
+    is_over = is_finished(make.view, tasks) and not was_stopped_while_unhealthy(tasks[-1])
     if takes_tasks_now(make.view, node) and not is_over:
         created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
         return [Group((created,), reason="a task for the node")]

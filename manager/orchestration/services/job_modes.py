@@ -66,7 +66,9 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
         slot_key = (number, "")
         tasks = tasks_by_slot.get(slot_key, [])
         is_retried = any(task.wanted and is_blamed_on_node(make.view, task) for task in tasks)
-        if any(_completed(task) for task in tasks) or (is_finished(tasks) and not is_retried):
+        if any(_completed(task) for task in tasks) or (
+            is_finished(make.view, tasks) and not is_retried
+        ):
             yield from _stop_rest(make, tasks)
         elif any(task.wanted for task in tasks):
             active += 1
@@ -95,7 +97,7 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
     for node in make.view.nodes():
         slot_key: SlotKey = (0, str(node.id))
         tasks = tasks_by_slot.get(slot_key, [])
-        if any(_completed(task) for task in tasks) or is_finished(tasks):
+        if any(_completed(task) for task in tasks) or is_finished(make.view, tasks):
             yield from _stop_rest(make, tasks)
         elif node.state is NodeState.DOWN:
             continue

@@ -52,7 +52,7 @@ def decide(
     occupied = {
         slot_key: tasks
         for slot_key, tasks in tasks_by_slot.items()
-        if any(task.wanted for task in tasks) or is_finished(tasks)
+        if any(task.wanted for task in tasks) or is_finished(view, tasks)
     }
     replicas = effective_replicas(view, service)
     if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots

@@ -35,9 +35,9 @@ def stop_slots(make: TaskMaker, reason: str) -> Iterator[Group]:
     service = make.service
     for tasks in by_slot(make.view.tasks_of_service(service.id)).values():
         kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
-        if is_finished(kept) and kept[-1].status.state is TaskState.COMPLETE:
+        if is_finished(make.view, kept) and kept[-1].status.state is TaskState.COMPLETE:
             continue  # a start must not repeat a completed job
-        if is_finished(kept) and not job_schedule(service.spec):
+        if is_finished(make.view, kept) and not job_schedule(service.spec):
             # Its restart policy has given up. A start fills the slot only if it is empty.
             changes = tuple(make.remove(task, reason) for task in kept)
         else:

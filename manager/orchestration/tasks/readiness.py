@@ -157,7 +157,7 @@ def _add_slot(view: View, found: Readiness, tasks: list[Task]) -> None:
     is_open = any(task.wanted for task in tasks)
     retried = [t for t in tasks if is_open and is_blamed_on_node(view, t)]
     found.retried += retried
-    if not living and is_finished(tasks) and not any(task.wanted for task in retried):
+    if not living and is_finished(view, tasks) and not any(task.wanted for task in retried):
         if tasks[-1].status.state is TaskState.COMPLETE:
             found.completed.append(tasks[-1])
             return

@@ -103,12 +103,16 @@ def last_task(tasks: Sequence[Task]) -> Task | None:
     return last
 
 
-def is_finished(tasks: Sequence[Task]) -> bool:
+def is_finished(view: View, tasks: Sequence[Task]) -> bool:
     """Whether the slot's last task has ended and the restart policy allows no other."""
     # COMPAT(stored 0.2): A slot that version 0.2 abandoned after a power loss stays finished,
     # so an upgrade reruns no job.
     last = last_task(tasks)
-    return last is not None and last.status.state in OWN_ENDS and not may_restart(last, tasks)
+    return (
+        last is not None
+        and last.status.state in OWN_ENDS
+        and not may_restart(view, last, tasks)
+    )
 
 
 class OutdatedTasks(msgspec.Struct):

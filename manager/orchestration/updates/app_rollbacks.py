@@ -104,7 +104,7 @@ def _restored_tasks(view: View, service: Service) -> list[Task]:
     current = (t for t in view.tasks_of_service(service.id) if not outdated.includes(t))
     for tasks in by_slot(current).values():
         wanted = [task for task in tasks if task.wanted]
-        if not wanted and is_finished(tasks) and tasks[-1].status.err:
+        if not wanted and is_finished(view, tasks) and tasks[-1].status.err:
             wanted = [task for task in tasks[-1:] if task.spec_version == service.spec_version]
         found += (task for task in wanted if not is_on_down_node(view, task))
     excused = {task.id for task in waiting_of(view, service).tasks}

@@ -163,10 +163,10 @@ def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) ->
             continue
         if not wanted:
             last = last_task(tasks)
-            if last is not None and outdated_tasks.includes(last) and is_finished(tasks):
+            if last is not None and outdated_tasks.includes(last) and is_finished(view, tasks):
                 found[slot_key] = tasks
         elif all(outdated_tasks.includes(task) for task in wanted):
-            if not _has_finished_this_version(service, tasks):
+            if not _has_finished_this_version(view, service, tasks):
                 found[slot_key] = tasks
         elif (
             len(wanted) > 1
@@ -191,10 +191,10 @@ def _must_stop_old_task_first(outdated_tasks: OutdatedTasks, wanted: Sequence[Ta
     )
 
 
-def _has_finished_this_version(service: Service, tasks: Sequence[Task]) -> bool:
+def _has_finished_this_version(view: View, service: Service, tasks: Sequence[Task]) -> bool:
     """Whether the slot's task of this spec version has ended and may not be restarted."""
     own = [task for task in tasks if task.spec_version == service.spec_version]
-    return bool(own) and is_finished(own)
+    return bool(own) and is_finished(view, own)
 
 
 class _Updatable:

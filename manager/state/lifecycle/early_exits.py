@@ -60,7 +60,7 @@ def lacked_dependency(view: View, exited: Task) -> bool:
         for task in view.tasks_of_service(exited.service_id)
         if task.slot == exited.slot and (task.slot or task.node_id == exited.node_id)
     ]
-    return may_restart(exited, slot)
+    return may_restart(view, exited, slot)
 
 
 def _has_crashed(view: View, service: Service) -> bool:

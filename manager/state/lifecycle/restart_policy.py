@@ -3,10 +3,13 @@
 from collections.abc import Sequence
 from datetime import datetime
 
-from manager.state.view import creation_order
-from shoal.model.defaults import restart_rule
+from manager.state.serving import is_deployed_app
+from manager.state.view import View, creation_order
+from shoal.model.apps.versions import app_of
+from shoal.model.defaults import RestartRule, is_periodic, restart_rule
 from shoal.model.objects import Task
 from shoal.model.sidecars import is_sidecar
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import RestartCondition, TaskState
 from shoal.model.stored_causes import ended_with_host
 
@@ -24,7 +27,20 @@ def ended_with_owner(task: Task) -> bool:
     return is_stopped and task.wanted and is_sidecar(task.service_spec)
 
 
-def may_restart(task: Task, history: Sequence[Task], ends_at: datetime | None = None) -> bool:
+def restart_rule_of(view: View, spec: ServiceSpec) -> RestartRule:
+    """Return the restart policy in effect. An app's cron job has none by default, as in cron.
+
+    That default is not stored in the spec, so it also holds for apps of earlier releases.
+    """
+    is_default = is_periodic(spec) and spec.task_template.restart_policy is None
+    if is_default and is_deployed_app(view, app_of(spec.labels)):
+        return RestartRule(condition=RestartCondition.NONE)
+    return restart_rule(spec)
+
+
+def may_restart(
+    view: View, task: Task, history: Sequence[Task], ends_at: datetime | None = None
+) -> bool:
     """Whether the restart policy allows a new task after the end of `task`.
 
     `history` has the tasks of its slot. A task that still runs is judged as if it failed at
@@ -32,7 +48,7 @@ def may_restart(task: Task, history: Sequence[Task], ends_at: datetime | None = 
     """
     if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
         return True
-    rule = restart_rule(task.service_spec)
+    rule = restart_rule_of(view, task.service_spec)
     if rule.condition is RestartCondition.NONE:
         return False
     if (

@@ -27,7 +27,7 @@ def is_spared(view: View, task: Task, app: AppFacts) -> bool:
     if not app.is_deployed or is_temporary(spec.labels):
         return False
     is_judged_by_leader = spec.name in app.members or is_job(spec)
-    if not is_judged_by_leader and may_restart(task, _history(view, task)):
+    if not is_judged_by_leader and may_restart(view, task, _history(view, task)):
         return False
     record = record_of(view, task)
     return record is None or not record.is_replaced
@@ -38,7 +38,7 @@ def why_not_replaced(view: View, task: Task, now: datetime) -> str:
     if is_job(task.service_spec) and task.status.state < TaskState.RUNNING:
         # A migration often has the image of a server, with a check that only the server passes.
         return "it is a job that has never been healthy, and may still complete"
-    if not may_restart(task, _history(view, task), now):
+    if not may_restart(view, task, _history(view, task), now):
         return "its restart policy allows no replacement"
     return ""
 

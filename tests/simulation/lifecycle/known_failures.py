@@ -56,11 +56,6 @@ KNOWN = {
         "deploy_supersedes_a_running_job",
         "A deploy starts a changed job before the run that it replaces has stopped.",
     ),
-    "failed-cron-run-repeats": Known(
-        4,
-        "cron_job_fails",
-        "A failed run of a cron job without a restart policy repeats every 5 seconds.",
-    ),
     "no-migration-on-empty-data": Known(
         4,
         "database_is_emptied",

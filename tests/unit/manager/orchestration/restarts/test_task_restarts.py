@@ -386,7 +386,7 @@ def test_rolled_back_version_does_not_affect_restarts() -> None:
     (new,) = created(heal(service, [died, tried]))
     assert new.reason.startswith("replaces task t1")
     done = make_task("t1", serviced(policy("none")), state=S.COMPLETE, since=50)
-    assert is_finished([done, tried]), "the one that served last may not be restarted"
+    assert is_finished(tables(), [done, tried]), "the one that served last may not be restarted"
 
 
 # -- held tasks --------------------------------------------------------------------------------

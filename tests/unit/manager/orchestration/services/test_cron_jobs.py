@@ -10,13 +10,16 @@ from manager.apps.api_views.app import service_status
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_schedule, next_run
 from manager.orchestration.tasks.readiness import readiness_of
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.errors import InvalidArgument
-from shoal.model.objects import JobStatus, Service
+from shoal.model.objects import JobStatus, Service, TaskStatus
 from shoal.model.shoal_labels import JOB_SCHEDULE
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
+from shoal.model.spec.task import RestartPolicy
 from shoal.model.states import TaskState as S
 from shoal.model.states import UpdateState
+from shoal.model.stored_causes import Why
 from tests.builders import START, make_cluster, make_node, make_service, make_spec
 from tests.properties.world import World
 
@@ -213,3 +216,62 @@ def test_forced_update_runs_a_paused_job() -> None:
     there.put(changed_service(there.tables, service(there), update, there.now))
     there.settle()
     assert runs(there) == [1]
+
+
+# -- a run that fails --------------------------------------------------------------------------
+
+
+def failing_job(policy: RestartPolicy | None = None, *, is_app: bool = True) -> World:
+    """Return a cluster whose hourly job fails. Without `is_app`, the job is in a stack."""
+    there = World(fails=lambda _: True)
+    there.put(make_cluster())
+    there.put(make_node())
+    if is_app:
+        there.put(
+            AppOrigin(id=AppOrigin.id_for("shop"), origin=ProjectOrigin(directory="shop"))
+        )
+    job = spec("@hourly")
+    job = replace(
+        job,
+        labels={**job.labels, "com.docker.stack.namespace": "shop"},
+        task_template=replace(job.task_template, restart_policy=policy),
+    )
+    there.put(make_service(spec=job, created_at=START, job_status=JobStatus()))
+    return there
+
+
+def attempts(there: World) -> list[float]:
+    return sorted((task.created_at - START) / MINUTE for task in there.tables.tasks())
+
+
+def test_failed_run_of_an_app_is_not_repeated_before_the_next_scheduled_time() -> None:
+    there = failing_job()
+    there.settle(timedelta(minutes=150))
+    assert attempts(there) == [60, 120]
+    assert readiness_of(there.tables, service(there)).given_up
+    assert message(there) == "runs next at 2026-01-01 03:00:00 UTC"
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_app"),
+    [(RestartPolicy(), True), (RestartPolicy(condition="any"), True), (None, False)],
+)
+def test_failed_run_is_repeated_with_a_restart_policy_and_in_a_stack(
+    policy: RestartPolicy | None, is_app: bool
+) -> None:
+    there = failing_job(policy, is_app=is_app)
+    there.settle(timedelta(minutes=60, seconds=12))
+    assert len(attempts(there)) > 2
+
+
+def test_run_of_an_app_that_its_host_has_interrupted_is_repeated() -> None:
+    there = failing_job()
+    there.decide()
+    there.wait(3600)
+    for _ in range(3):
+        there.decide()
+    (task,) = there.tables.tasks()
+    error = Why.INTERRUPTED(inner=Why.ENDED_BY_SHUTDOWN()).text
+    there.put(replace(task, status=TaskStatus(state=S.FAILED, timestamp=there.now, err=error)))
+    there.settle(timedelta(minutes=5))
+    assert len(attempts(there)) == 2
