@@ -12,6 +12,7 @@ from manager.orchestration.tasks.update_rules import rolls_back
 from manager.state.lifecycle.expected_ports import expected_ports
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.sidecars import task_with_network
+from manager.state.slot_marks import is_replacing_at_once
 from manager.state.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
@@ -30,7 +31,6 @@ from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import Why, parse_cause
 
 _SERVER_SECONDS, _WORKER_SECONDS = 30, 3
 """How long to wait for a port of a task that publishes one, and of one that may open none."""
@@ -198,7 +198,7 @@ def _awaited_by_default(view: View, spec: ServiceSpec, task: Task) -> set[int]:
 
 def _any_port(task: Task) -> RoutedPorts | None:
     """If all tasks are replaced at once, none would answer until their programs listen."""
-    if parse_cause(task.reason).kind is not Why.AT_ONCE:
+    if not is_replacing_at_once(task):
         return None
     is_server = any(protocol_of(p) == "tcp" for p in endpoint_of(task.service_spec).ports)
     return RoutedPorts(listens_within=_SERVER_SECONDS if is_server else _WORKER_SECONDS)

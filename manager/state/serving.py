@@ -4,6 +4,7 @@ import msgspec
 
 from manager.state.replicas import effective_replicas
 from manager.state.sidecars import linked_services, network_sidecars
+from manager.state.slot_marks import stands_by
 from manager.state.view import View, is_stopped
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
@@ -48,19 +49,6 @@ def is_up(task: Task) -> bool:
 def is_unhealthy(task: Task) -> bool:
     """Whether the task is unhealthy but keeps running, because its agent spares it."""
     return parse_cause(task.status.err).kind is Why.UNHEALTHY and not task.ended
-
-
-def stands_by(task: Task) -> bool:
-    """Whether the task is kept without requests until its successor has lasted."""
-    return parse_cause(task.reason).kind is Why.STANDS_BY
-
-
-def kept_predecessor(view: View, task: Task) -> Task | None:
-    """Return the old task that a stop-first update keeps until this one has its images."""
-    if parse_cause(task.reason).kind is not Why.IMAGE_FIRST or task.replaces is None:
-        return None
-    old = view.task(task.replaces)
-    return old if old is not None and old.wanted and not old.ended else None
 
 
 def is_last_to_stop(view: View, task: Task) -> bool:

@@ -7,6 +7,7 @@ from manager.orchestration.control_loop import (
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.state.serving import is_unhealthy
+from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
@@ -165,7 +166,7 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
     """Wake a service for each status of a task that is prepared first."""
     del view
     task = event.object
-    if isinstance(task, Task) and parse_cause(task.reason).kind is Why.IMAGE_FIRST:
+    if isinstance(task, Task) and is_prepared_first(task):
         return service_of(task)
     return ()
 
@@ -188,7 +189,7 @@ def _frees_room(before: object, after: object) -> bool:
     if is_placed:
         return (before.wanted, before.ended) != (after.wanted, after.ended)
     is_refused = bool(after.status.err) and not before.status.err
-    return is_refused and parse_cause(after.reason).kind is Why.IMAGE_FIRST
+    return is_refused and is_prepared_first(after)
 
 
 prepared_task = tasks_or_their_node | _prepared_first | _freed_room

@@ -12,7 +12,7 @@ from datetime import datetime
 from manager.orchestration.tasks import constraint_waivers
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import OutdatedTasks
-from manager.state.serving import kept_predecessor
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, creation_order
 from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.errors import InvalidArgument

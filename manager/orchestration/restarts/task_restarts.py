@@ -35,8 +35,8 @@ from manager.state.lifecycle.restart_policy import (
     ended_with_owner,
     may_restart,
 )
-from manager.state.serving import kept_predecessor
 from manager.state.sidecars import why_owner_is_gone
+from manager.state.slot_marks import is_prepared_first, kept_predecessor
 from manager.state.start_failures import is_blamed_on_node, start_error
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, creation_order, has_claimed_anonymous_volume
@@ -46,7 +46,7 @@ from shoal.model.defaults import moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState
-from shoal.model.stored_causes import Why, ended_with_host, parse_cause
+from shoal.model.stored_causes import Why, ended_with_host
 
 TOO_MANY = "one task too many in its slot"
 
@@ -134,7 +134,7 @@ def _finish_replacement(
             slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
         )
         changes.append(created)
-    elif due and parse_cause(last.reason).kind is Why.IMAGE_FIRST and delay is not None:
+    elif due and is_prepared_first(last) and delay is not None:
         changes.append(create_beside(make, slot_key, living[0], delay))
     return [Group(tuple(changes), "finish the replacement of a task")]
 
@@ -298,7 +298,7 @@ def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
     since = task.created_at
-    if parse_cause(task.reason).kind is Why.IMAGE_FIRST:  # the old task was stopped later
+    if is_prepared_first(task):  # the old task was stopped later
         since = max(since, task.start_after or since, last_change_of(before, now))
     return max(earliest, since + stop_limit(view, before.service_spec))
 

@@ -12,7 +12,7 @@ from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.node_fit.filters import demand_of, ready
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
-from manager.state.serving import kept_predecessor
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import Canary

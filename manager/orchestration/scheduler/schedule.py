@@ -32,8 +32,9 @@ from manager.orchestration.scheduler.volume_hosts import (
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
-from manager.state.serving import awaits_successor, is_down, kept_predecessor
+from manager.state.serving import awaits_successor, is_down
 from manager.state.sidecars import shares_namespaces
+from manager.state.slot_marks import kept_predecessor
 from manager.state.start_failures import avoided_nodes
 from manager.state.view import View
 from shoal.model.apps.versions import app_of

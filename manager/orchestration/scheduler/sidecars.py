@@ -16,7 +16,6 @@ from manager.state.keyed_changes import insert
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
-from manager.state.serving import kept_predecessor
 from manager.state.sidecars import (
     is_living,
     joined_tasks,
@@ -25,6 +24,7 @@ from manager.state.sidecars import (
     slots_of,
     tasks_to_join,
 )
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View
 from shoal.model.access import privileges
 from shoal.model.access.records import DeployerSidecar

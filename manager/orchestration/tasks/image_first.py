@@ -20,7 +20,7 @@ from manager.orchestration.tasks.slots import (
     why_it_must_leave,
 )
 from manager.state.capabilities import has_capability, managers_have
-from manager.state.serving import kept_predecessor
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.start_first_pairs import has_standby
-from manager.state.serving import stands_by
+from manager.state.slot_marks import stands_by
 from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR

@@ -12,12 +12,11 @@ from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.sidecar_pairs import is_kept_for_owner, is_kept_for_sidecars
 from manager.orchestration.tasks.slots import slot_key_of, unreachable, why_it_must_leave
 from manager.orchestration.tasks.update_rules import starts_first
-from manager.state.serving import kept_predecessor, stands_by
+from manager.state.slot_marks import is_replacing_at_once, kept_predecessor, stands_by
 from manager.state.view import creation_order
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import Why, parse_cause
 
 
 def is_running(make: TaskMaker, task: Task) -> bool:
@@ -32,7 +31,7 @@ def can_stay(make: TaskMaker, task: Task) -> bool:
 
 def has_standby(make: TaskMaker, task: Task) -> bool:
     """Whether the task runs, and `standby` decides when the one that it replaces stops."""
-    is_of_rollback = parse_cause(task.reason).kind is Why.AT_ONCE and task.wanted
+    is_of_rollback = is_replacing_at_once(task) and task.wanted
     return is_of_rollback and is_running(make, task) and not make.is_outdated(task)
 
 

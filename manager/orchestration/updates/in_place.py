@@ -15,6 +15,7 @@ from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.state.serving import is_deployed_app
+from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update
@@ -51,7 +52,7 @@ def _may_lack_room(task: Task) -> bool:
     return (
         task.status.state is TaskState.PENDING
         and parse_cause(task.status.err).find(Why.NOT_ENOUGH, Why.PORT_IN_USE) is not None
-        and parse_cause(task.reason).kind is not Why.IMAGE_FIRST
+        and not is_prepared_first(task)
         and not is_sidecar(task.service_spec)
     )
 

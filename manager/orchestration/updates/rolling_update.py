@@ -52,7 +52,8 @@ from manager.orchestration.updates.rollback_target import (
     is_on_trial,
 )
 from manager.orchestration.updates.slot_monitor import SlotMonitor, deadline_of
-from manager.state.serving import is_deployed_app, is_on_down_node, kept_predecessor
+from manager.state.serving import is_deployed_app, is_on_down_node
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update

@@ -11,6 +11,7 @@ from manager.state.lifecycle.app_facts import AppFacts
 from manager.state.lifecycle.restart_policy import may_restart, used_attempts
 from manager.state.member_groups import group_of
 from manager.state.serving import is_on_down_node, is_unhealthy
+from manager.state.slot_marks import had_ended
 from manager.state.view import View
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
@@ -65,7 +66,7 @@ def keeps_published_ports(view: View, task: Task) -> bool:
 def was_stopped_while_unhealthy(task: Task) -> bool:
     """Whether a task has failed only because it was unhealthy when a manager stopped it."""
     has_failed = parse_cause(task.status.err).kind is Why.STOPPED_UNHEALTHY
-    return has_failed and not task.wanted and parse_cause(task.reason).kind is not Why.ENDED
+    return has_failed and not task.wanted and not had_ended(task)
 
 
 def record_of(view: View, task: Task) -> UnhealthyMember | None:

@@ -19,6 +19,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.state.capabilities import managers_have
 from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -34,7 +35,7 @@ from shoal.model.objects import Service
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
-from shoal.model.stored_causes import NO_ROOM, Why, parse_cause
+from shoal.model.stored_causes import NO_ROOM, parse_cause
 
 _ANSWER_SECONDS = 2.0
 
@@ -142,7 +143,7 @@ class _Ordering:
         if step.before is None or update_rule(step.spec).order is UpdateOrder.STOP_FIRST:
             return False
         return any(
-            parse_cause(task.reason).kind is Why.IMAGE_FIRST and not self._view.task(task.id)
+            is_prepared_first(task) and not self._view.task(task.id)
             for task in later.tasks_of_service(step.before.id)
         )
 

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from manager.apps.services.waiting_notices import waiting_warnings
 from manager.apps.verdict.verdict import Failed, ServiceVerdict, Working
 from manager.orchestration.tasks.update_rules import rule_of
+from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.objects import Service
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import UpdateOrder
-from shoal.model.stored_causes import Why, parse_cause
 
 
 def update_notices(view: View, service: Service, look: ServiceVerdict) -> Iterator[str]:
@@ -34,7 +34,7 @@ def _stops_first_for_room(view: View, service: Service, look: ServiceVerdict) ->
     if adopted_volumes(view, service) or is_sidecar(service.spec):
         return False  # they stop first in any case
     tasks = (*look.tasks.coming, *look.tasks.running)
-    return any(parse_cause(task.reason).kind is Why.IMAGE_FIRST for task in tasks)
+    return any(is_prepared_first(task) for task in tasks)
 
 
 def _majority_notice(service: Service) -> str:

@@ -21,7 +21,8 @@ from manager.apps.api_views.history import history
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
 from manager.apps.intents.kinds import Intent
-from manager.state.serving import is_unhealthy, kept_predecessor
+from manager.state.serving import is_unhealthy
+from manager.state.slot_marks import kept_predecessor
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put

@@ -1,0 +1,42 @@
+"""Reads the marks that the leader leaves on the tasks of a slot. Pure.
+
+A stored task has no field for its part in a replacement, and leaders of earlier releases must
+be able to continue one. So four texts of `Task.reason` have a meaning, and only this module
+reads them. `manager.orchestration.slots` writes them, and derives a slot's state from them.
+"""
+
+from manager.state.view import View
+from shoal.model.objects import Task
+from shoal.model.stored_causes import Why, parse_cause
+
+
+def is_prepared_first(task: Task) -> bool:
+    """Whether the task was created to get its node and images before the old one stops."""
+    return _mark(task) is Why.IMAGE_FIRST
+
+
+def kept_predecessor(view: View, task: Task) -> Task | None:
+    """Return the old task that keeps running until this one is prepared."""
+    if task.replaces is None or not is_prepared_first(task):
+        return None
+    old = view.task(task.replaces)
+    return old if old is not None and old.wanted and not old.ended else None
+
+
+def is_replacing_at_once(task: Task) -> bool:
+    """Whether the task was created by a rollback that replaces all tasks at once."""
+    return _mark(task) is Why.AT_ONCE
+
+
+def stands_by(task: Task) -> bool:
+    """Whether the task is kept without requests until its successor has lasted."""
+    return _mark(task) is Why.STANDS_BY
+
+
+def had_ended(task: Task) -> bool:
+    """Whether the task had already ended when the leader gave it up."""
+    return _mark(task) is Why.ENDED
+
+
+def _mark(task: Task) -> Why:
+    return parse_cause(task.reason).kind
