@@ -332,3 +332,26 @@ def test_change_asks_before_it_ends_a_deploy_and_the_partial_update_is_undone(
     dashboard.go("/stacks/half/spec")
     dashboard.press("Discard")  # the draft of the edit that was ended
     expect(dashboard.page.get_by_role("textbox", name="Compose file")).to_have_value(KEEPER)
+
+
+@pytest.mark.release
+def test_review_shows_downtime_before_the_change_is_made(
+    cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard
+) -> None:
+    deploy("gap")
+    dashboard.go("/stacks/gap/spec")
+    dashboard.edit('[sleep, "3600"]', "[httpd, -f]\n    hostname: new\n    ports: [18765:80]")
+    dashboard.press("Review changes")
+    dashboard.submit(SLOW_MS)
+
+    dashboard.go("/stacks/gap/spec")
+    dashboard.edit("hostname: new", "hostname: newer")
+    dashboard.press("Review changes")
+    notice = dashboard.dialog.get_by_text("downtime: service box")
+    expect(notice).to_have_count(1)
+    assert in_box(cluster, "gap", "hostname").strip() == "new"
+    dashboard.page.set_viewport_size(PHONE)
+    expect(notice).to_be_in_viewport()
+    assert not dashboard.overflows()
+    dashboard.submit(SLOW_MS)
+    assert in_box(cluster, "gap", "hostname").strip() == "newer"
