@@ -72,6 +72,13 @@ def mounts_in(spec: ServiceSpec) -> tuple[Mount, ...]:
     return container.mounts if container is not None else ()
 
 
+def has_health_check(spec: ServiceSpec) -> bool:
+    """Whether a service has a health check of its own. Its image may have one too."""
+    container = spec.task_template.container_spec
+    check = container.healthcheck if container is not None else None
+    return check is not None and bool(check.test) and check.test[0] != "NONE"
+
+
 def is_global(spec: ServiceSpec) -> bool:
     """Whether the service or job has a task on each node."""
     return mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)

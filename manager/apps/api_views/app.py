@@ -21,6 +21,7 @@ from manager.orchestration.tasks.readiness import (
 from manager.orchestration.tasks.slots import unreachable
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.lifecycle.ended_services import why_not_started
+from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.pauses import CRON_JOBS
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks, is_down, is_unhealthy
@@ -140,6 +141,11 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
         if tasks.crashed:
             return "completed", trouble_of(tasks.crashed[0])
         return "completed" if tasks.completed else "running", "a one-off task"
+    if any(blocking_run(view, task) for task in tasks.coming):
+        return (
+            "waiting",
+            "a run may still be in progress on a node where Shoal does not respond",
+        )
     if schedule := job_schedule(service.spec):
         if tasks.crashed and not tasks.completed:
             return "failing", trouble_of(max(tasks.crashed, key=creation_order))

@@ -35,6 +35,7 @@ from manager.orchestration.tasks.update_rules import is_completed_early, rule_of
 from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.lifecycle.one_shots import (
     SERVER_UPTIME,
     is_likely_job,
@@ -389,6 +390,8 @@ def _is_excused(
         return bool(view.all_keyed(NodeShutdown) or restarting_nodes(view))
     if any(not alarm.reached(grace_period_end(view, task)) for task in tasks.coming):
         return True
+    if any(blocking_run(view, task) for task in tasks.coming):
+        return True  # a person, or the host's silence, ends the wait
     if (blocked := tasks.blocked) is None:
         return False
     if awaits_reboot(blocked) or parse_cause(blocked.status.err).kind is Why.VOLUME_HELD:

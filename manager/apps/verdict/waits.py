@@ -7,11 +7,12 @@ from typing import NamedTuple
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.orchestration.tasks.slots import stopping, unreachable
 from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.job_runs import awaited_run, is_run
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.stop_times import stop_time
 from manager.state.view import View, is_shutting_down
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, job_schedule, runs_in_utc
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
@@ -49,6 +50,8 @@ def task_states(tasks: Readiness, service: Service) -> str:
 
 def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
     """Explain a task that is not ready. If it reports an error, it fails after `limit`."""
+    if (wait := _wait_for_run(view, task)) is not None:
+        return wait
     if (node := _silent_node(view, task) or awaited_silent_node(view, task)) is not None:
         return _wait_for_node(view, node)
     if task.status.err:
@@ -74,6 +77,29 @@ def wait_for_stop(view: View, tasks: Iterable[Task]) -> Wait:
             seconds = stop_time(view, task.service_spec).total_seconds()
             return Wait(f"waiting up to {seconds:.0f} s for a task on {node.name} to stop")
     return Wait()
+
+
+def _wait_for_run(view: View, task: Task) -> Wait | None:
+    """Explain a job's wait for an earlier run, or for a run that no agent reports on."""
+    earlier = awaited_run(view, task) if task.desired_state is TaskState.READY else None
+    run = earlier or task
+    node = _silent_node(view, run)
+    if node is None or node.answered_at is None or not is_run(view, run):
+        return wait_for_stop(view, [earlier]) if earlier else None
+    name = short_name(run.service_spec)
+    other_way = (
+        f"If that is not possible, an admin can power the host off, or remove the node with"
+        f" `shoal node rm {node.name}`, which loses its volumes"
+    )
+    if not is_job(run.service_spec):
+        target = f"{app_of(run.service_spec.labels)}/{name}"
+        other_way = f"If it may run twice at once, run `shoal app restart {target}` instead"
+    return Wait(
+        f"waiting for Shoal to start on node {node.name}, where it may still be running",
+        f"{name} may still be running on node {node.name}, whose host responds while Shoal does"
+        " not, so no second run starts. If Shoal does not come back by itself, an admin must"
+        f" run `systemctl restart shoal` there. {other_way}",
+    )
 
 
 def _is_running_job(task: Task) -> bool:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
 from manager.orchestration.services.cron_jobs import due_times, run_start
+from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View
 from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity
 from shoal.model.defaults import is_periodic, job_schedule
@@ -27,6 +28,8 @@ def blocked_cron_jobs(view: View, now: datetime, troubled: Container[str]) -> It
             continue
         if (start := run_start(view, service)) is None or now - start < _SHORTEST:
             continue
+        if any(blocking_run(view, task) for task in view.tasks_of_service(service.id)):
+            continue  # the node's problem covers it
         due = due_times(job_schedule(service.spec), start)
         skipped = list(islice(takewhile(lambda time: time <= now, due), _MOST_COUNTED))
         if _has_lasted_two_periods(skipped, now - start):

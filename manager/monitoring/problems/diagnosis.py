@@ -50,6 +50,7 @@ from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
 from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -74,6 +75,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         for standing in standings
         if not is_paused_keepalived(view, standing.service)
         if (found := trouble_of_service(standing, facts))
+        if not (found.task and blocking_run(view, found.task))  # the node's problem covers it
     ]
     by_host, by_id = _by_cause(troubles, [*ahead, *lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
@@ -112,7 +114,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *services_at_max(view, facts, troubled),
         *crowded_services(view, facts, troubled),
         *owners_without_sidecars(view),
-        *blocked_cron_jobs(view, facts.now, troubled),
+        *blocked_cron_jobs(view, facts.now, {t.name for t in troubles if not t.is_failed_run}),
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *expiring_user_certificates(view, facts.now),

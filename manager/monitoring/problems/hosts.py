@@ -14,6 +14,7 @@ from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
+from manager.monitoring.problems.waiting_jobs import waiting_jobs
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.unattended_tasks import keeps_requests
@@ -51,17 +52,12 @@ def lost_host(
         return _reconnecting(node, troubles)
     name = node.name
     risk = quorum.sentence if node.manager is not None else ""
-    state, cause = (
-        "is down",
-        "Its agent does not respond: the host is off or disconnected, or Shoal has stopped",
-    )
-    if has_mesh(view):
-        cause += ", or it has no path through the mesh"
-    if node.id in facts.clock_problems:
-        cause = "It is running, but a wrong clock makes its connections fail"
-    outlook = "" if troubles else "No service is waiting for it"
-    if kept := _services_that_keep_requests(view, node):
+    jobs, kept = waiting_jobs(view, node), _services_that_keep_requests(view, node)
+    state, cause = "is down", _why_silent(view, node, facts)
+    outlook = "" if troubles or jobs.services else "No service is waiting for it"
+    if kept or jobs.services:
         cause = "Its host responds, but its agent does not: Shoal has stopped or hangs there"
+    if kept:
         outlook = (
             f"Unchecked tasks count as down, but those of {listed(kept)} still get requests"
         )
@@ -74,27 +70,36 @@ def lost_host(
         if parse_cause(node.message).kind is Why.MASS_SILENCE:
             outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
-    own = Severity.WARNING if is_planned else Severity.ERROR
+    own = Severity.WARNING if is_planned and not jobs.services else Severity.ERROR
     recovery = restore_advice(view, (trouble.name for trouble in troubles), facts.now)
     others = (trouble for trouble in troubles if trouble.name not in recovery.services)
     by_hand = (first for t in others for first in islice(volume_actions(view, t.task), 1))
     empty = (action for trouble in troubles for action in starting_empty(view, trouble.task))
-    giving_up = (*recovery.actions, *by_hand, *empty, *_removals(node))
+    giving_up = (*jobs.actions, *recovery.actions, *by_hand, *empty, *_removals(node))
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
         id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
         severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"Node {name} {state}{at_risk}",
-        reason=sentences(cause, risk, effects(troubles), outlook, *recovery.sentences),
+        reason=sentences(
+            cause, risk, effects(troubles), *jobs.sentences, outlook, *recovery.sentences
+        ),
         since=node.lost_since or node.down_since,
-        services=tuple(trouble.name for trouble in troubles),
+        services=tuple(dict.fromkeys((*(t.name for t in troubles), *jobs.services))),
         hosts=(name,),
         actions=(
             *(() if node.left else (bring_back(view, node),)),
             *(giving_up if node.state is NodeState.DOWN or node.left else ()),
         ),
     )
+
+
+def _why_silent(view: View, node: Node, facts: Facts) -> str:
+    if node.id in facts.clock_problems:
+        return "It is running, but a wrong clock makes its connections fail"
+    cause = "Its agent does not respond: the host is off or disconnected, or Shoal has stopped"
+    return f"{cause}, or it has no path through the mesh" if has_mesh(view) else cause
 
 
 def _services_that_keep_requests(view: View, node: Node) -> list[str]:

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.orchestration.tasks.readiness import (
     IN_PROGRESS,
     PAUSED,
@@ -20,6 +21,7 @@ from manager.orchestration.tasks.slots import by_slot
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import gets_requests, is_unhealthy, is_wanted_and_running
 from manager.state.view import View, creation_order
+from shoal.model.defaults import is_periodic
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.stored_causes import EXITS, HEALTH_FAILURES, Why, parse_cause
@@ -52,6 +54,7 @@ class Standing(Struct, frozen=True, kw_only=True):
         undone: the task that caused a rollback.
         is_first_start: the service has its first spec, and no task of it has been replaced.
         ailing: a task that runs, but whose last health check has failed.
+        failed_run: the failed task of a cron job's previous run, while the next is in progress.
     """
 
     service: Service
@@ -63,6 +66,7 @@ class Standing(Struct, frozen=True, kw_only=True):
     undone: Task | None
     is_first_start: bool = False
     ailing: Task | None = None
+    failed_run: Task | None = None
 
     @property
     def is_rolling_out(self) -> bool:
@@ -88,6 +92,8 @@ class Standing(Struct, frozen=True, kw_only=True):
             return self.blocked
         if (failure := self.failure(now)) is not None:
             return failure.task
+        if self.failed_run is not None:
+            return self.failed_run
         is_slow = self.slowest is not None and now - self.slowest.created_at >= SETTLING
         return (self.slowest if is_slow else None) or self.ailing or self.undone
 
@@ -128,7 +134,23 @@ def standing_of(view: View, service: Service) -> Standing:
         undone=max(undone, key=creation_order, default=None),
         is_first_start=service.update_status is None
         and all(task.wanted and not task.ended for task in everyone),
+        failed_run=_failed_run(service, everyone) if tasks.coming else None,
     )
+
+
+def _failed_run(service: Service, tasks: Sequence[Task]) -> Task | None:
+    """A job that fails each time stays a problem during its runs, so that its alert lasts."""
+    if not is_periodic(service.spec) or (current := iteration_of(service)) is None:
+        return None
+    previous = by_slot(task for task in tasks if task.job_iteration == current - 1)
+    last_tasks = (slot[-1] for slot in previous.values())
+    failed = (
+        task
+        for task in last_tasks
+        if ended_by_itself(task) and task.status.state is not TaskState.COMPLETE
+        if task.spec == service.spec.task_template
+    )
+    return next(failed, None)
 
 
 def was_rolled_back(service: Service) -> bool:

@@ -24,13 +24,14 @@ from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.defaults import endpoint_of, ingress_ports, is_job, job_schedule
+from shoal.model.defaults import endpoint_of, ingress_ports, is_job, is_periodic, job_schedule
 from shoal.model.objects import Task
 from shoal.model.spec.service import ServiceSpec
 
 ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
 _NO_OUTPUT = TaskOutput()
+_ONE_ATTEMPT = "Without `restart`, a cron job gets one attempt for each scheduled time"
 _AUTOSCALED = "Autoscaling has chosen this number, and adds no replicas until these have room"
 
 
@@ -70,6 +71,15 @@ class Trouble(Struct, frozen=True):
         return self.task is not None and is_unhealthy(self.task)
 
     @property
+    def is_failed_run(self) -> bool:
+        """Whether its task is the end of a cron job's run, which is not tried again."""
+        standing = self.standing
+        last_tasks = (*standing.tasks.given_up, standing.failed_run)
+        return (
+            is_periodic(standing.service.spec) and bool(self.task) and self.task in last_tasks
+        )
+
+    @property
     def severity(self) -> Severity:
         if self.is_early:
             return Severity.WARNING
@@ -92,6 +102,8 @@ class Trouble(Struct, frozen=True):
                 if standing.is_rolling_out
                 else f"{self.name} is still starting"
             )
+        if self.is_failed_run:
+            return f"The last run of cron job {self.name} failed"
         if is_job(standing.service.spec):
             state = "is unhealthy" if self.is_unhealthy else "does not complete"
             return f"Job {self.name} {state}"
@@ -209,6 +221,12 @@ def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:
 
 def _outlook(trouble: Trouble) -> str:
     standing, tasks = trouble.standing, trouble.standing.tasks
+    if trouble.is_failed_run:
+        has_policy = standing.service.spec.task_template.restart_policy is not None
+        return sentences(
+            "The restart policy allows no more attempts" if has_policy else _ONE_ATTEMPT,
+            "This problem ends when a run succeeds",
+        )
     state = "is paused" if update_state(standing.service) in PAUSED else "waits"
     rollout = f"The rollout {state} with {tasks.ready} of {tasks.desired} tasks updated"
     is_autoscaled = active_scale_settings(standing.service.spec) is not None

@@ -22,6 +22,7 @@ from manager.orchestration.nodes.node_health import (
     in_grace_period,
     last_heard,
 )
+from manager.state.lifecycle.job_runs import is_run
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.unattended_tasks import is_unattended
 from manager.state.serving import is_down, is_wanted_and_running
@@ -46,7 +47,8 @@ def needs_probe(event: Event, _: View) -> bool:
 def is_watched(view: View, node: Node) -> bool:
     """Whether the node's host has answered, and its tasks depend on that for long."""
     if is_unattended(node):
-        return any(map(is_wanted_and_running, view.tasks_of_node(node.id)))
+        tasks = view.tasks_of_node(node.id)
+        return any(is_wanted_and_running(task) or is_run(view, task) for task in tasks)
     return node.answered_at is not None and is_restarting(view, node)
 
 

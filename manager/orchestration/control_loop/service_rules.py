@@ -6,12 +6,15 @@ from manager.orchestration.control_loop import (
     sidecar_rules,
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
+from manager.state.lifecycle.unattended_tasks import is_unattended
 from manager.state.serving import is_unhealthy
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
+from shoal.model.apps.versions import AppVersion
 from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore
@@ -65,6 +68,7 @@ def node_changed(event: Event) -> bool:
     return (
         before.state is not after.state
         or (before.lost_since is None) is not (after.lost_since is None)
+        or is_unattended(before) is not is_unattended(after)
         or before.spec != after.spec
         or before.role is not after.role
         or before.description != after.description
@@ -131,7 +135,16 @@ def _services_on_node(event: Event, view: View) -> Iterable[str]:
     return dict.fromkeys(task.service_id for task in tasks)
 
 
-tasks_or_their_node = service_or_tasks | _services_on_node
+@on_change_of(AppVersion, ServiceUptime, ReplicatedVolume)
+def _unattended_services(event: Event, view: View) -> Iterable[str]:
+    """Wake the services on unattended nodes, which may turn out to be servers."""
+    del event
+    nodes = filter(is_unattended, view.nodes())
+    tasks = (task for node in nodes for task in view.tasks_of_node(node.id))
+    return dict.fromkeys(service for task in tasks for service in service_of(task))
+
+
+tasks_or_their_node = service_or_tasks | _services_on_node | _unattended_services
 """Wakes a service when it, one of its tasks or one of their nodes changes."""
 
 

@@ -30,6 +30,7 @@ from manager.orchestration.tasks.slots import (
 from manager.orchestration.tasks.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import backoff, is_restoring
+from manager.state.lifecycle.job_runs import awaited_run, is_unattended_run
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
     ended_with_owner,
@@ -54,6 +55,8 @@ TOO_MANY = "one task too many in its slot"
 def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
     """Return the changes, if any, that give a slot a running task."""
     if not _may_need_change(make.view, tasks) or awaits_report_until(make, tasks) is not None:
+        return []
+    if any(task.wanted and is_unattended_run(make.view, task) for task in tasks):
         return []
     lost = lost_task_to_keep(make, tasks)
     others = [task for task in tasks if task is not lost]
@@ -268,7 +271,11 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task in view.tasks_of_service(service):
         if task.desired_state is not TaskState.READY:
             continue
-        if not task.ended and (kept_predecessor(view, task) or _awaits_writer(view, task)):
+        if not task.ended and (
+            kept_predecessor(view, task)
+            or _awaits_writer(view, task)
+            or awaited_run(view, task)
+        ):
             continue
         due = _earliest_start(view, task, now)
         if due <= now:

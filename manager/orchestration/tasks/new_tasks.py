@@ -7,6 +7,7 @@ import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, stopping, unreachable
+from manager.state.lifecycle.job_runs import awaited_run
 from manager.state.view import View
 from shoal.model.changes import Create, Update
 from shoal.model.defaults import is_job, mounts_in
@@ -51,25 +52,26 @@ class TaskMaker(msgspec.Struct, frozen=True):
         waits = replaces is not None and not start_first and self._must_stop(replaces)
         held = waits or delay > timedelta()
         spec = self.service.spec
-        return Create(
-            Task(
-                id=TaskID(self.ids.new()),
-                service_id=self.service.id,
-                spec_version=self.service.spec_version,
-                service_spec=spec,
-                created_at=self.now,
-                updated_at=self.now,
-                slot=slot_key[0],
-                node_id=NodeID(slot_key[1]) if slot_key[1] else None,
-                desired_state=TaskState.READY if held else final_desired_state(is_job(spec)),
-                status=TaskStatus(state=TaskState.NEW, timestamp=self.now, message="created"),
-                job_iteration=iteration_of(self.service),
-                start_after=self.now + delay if delay > timedelta() else None,
-                replaces=replaces.id if replaces is not None else None,
-                reason=reason,
-                log_driver=self._default_log_driver(),
-            )
+        task = Task(
+            id=TaskID(self.ids.new()),
+            service_id=self.service.id,
+            spec_version=self.service.spec_version,
+            service_spec=spec,
+            created_at=self.now,
+            updated_at=self.now,
+            slot=slot_key[0],
+            node_id=NodeID(slot_key[1]) if slot_key[1] else None,
+            desired_state=TaskState.READY if held else final_desired_state(is_job(spec)),
+            status=TaskStatus(state=TaskState.NEW, timestamp=self.now, message="created"),
+            job_iteration=iteration_of(self.service),
+            start_after=self.now + delay if delay > timedelta() else None,
+            replaces=replaces.id if replaces is not None else None,
+            reason=reason,
+            log_driver=self._default_log_driver(),
         )
+        if awaited_run(self.view, task) is not None:
+            task = msgspec.structs.replace(task, desired_state=TaskState.READY)
+        return Create(task)
 
     def stop(self, task: Task, reason: str) -> Update:
         """Set the desired state so that the task stops; it is kept as history."""

@@ -18,7 +18,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.assignment import RoutedPorts
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.canary.records import is_candidate
-from shoal.model.defaults import is_job, is_on_host_network, update_rule
+from shoal.model.defaults import has_health_check, is_job, is_on_host_network, update_rule
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
@@ -37,10 +37,8 @@ def listening_of(view: View, spec: ServiceSpec) -> Listening:
 
 def is_ready_at_start(spec: ServiceSpec) -> bool:
     """Whether only its own listeners can show that a server's task is ready."""
-    container = spec.task_template.container_spec
-    check = container.healthcheck if container is not None else None
     return not (
-        (check is not None and check.test and check.test[0] != "NONE")
+        has_health_check(spec)
         or is_job(spec)
         or is_temporary(spec.labels)
         or is_candidate(spec.labels)

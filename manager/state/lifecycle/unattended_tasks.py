@@ -56,11 +56,19 @@ def _may_write_to_old_data(view: View, node: Node, task: Task) -> bool:
     The node's names and virtual IPs are frozen, so requests would still reach that task.
     """
     app = app_of(task.service_spec.labels)
-    return any(
-        _has_replicated_volume(view, neighbor) or _has_left_data(view, neighbor)
-        for neighbor in view.tasks_of_node(node.id)
-        if not neighbor.ended and app_of(neighbor.service_spec.labels) == app
+    return app_has_replicated_volume(view, node, app) or any(
+        _has_left_data(view, neighbor) for neighbor in _tasks_of_app(view, node, app)
     )
+
+
+def app_has_replicated_volume(view: View, node: Node, app: str) -> bool:
+    """Whether one of an app's tasks on the node mounts a replicated volume."""
+    return any(_has_replicated_volume(view, task) for task in _tasks_of_app(view, node, app))
+
+
+def _tasks_of_app(view: View, node: Node, app: str) -> list[Task]:
+    tasks = view.tasks_of_node(node.id)
+    return [t for t in tasks if not t.ended and app_of(t.service_spec.labels) == app]
 
 
 def _has_left_data(view: View, task: Task) -> bool:

@@ -72,7 +72,9 @@ class ProblemKind(StrEnum):
     share](docs/reference/bind-mounts.md#network-shares).
     """
     TASK_FAILED = "task-failed"
-    """A task exited, and none runs in its place."""
+    """A task exited, and none runs in its place; or the last run of a [cron
+    job](docs/reference/services.md#cron-schedules) failed.
+    """
     ROLLOUT_STUCK = "rollout-stuck"
     """A rollout is paused, or its task does not run and reports no error."""
     BELOW_REPLICAS = "below-replicas"

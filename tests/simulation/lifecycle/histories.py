@@ -309,6 +309,30 @@ async def deploy_supersedes_a_running_job(owner: Owner) -> None:
     await owner.deploy(released(file, "job", work=1))
 
 
+@history(nodes=2)
+async def job_is_deployed_again_while_its_daemons_are_down(owner: Owner) -> None:
+    await owner.pause("n1")
+    worker = replace(WORKER, depends_on={"job": COMPLETED})
+    owner.meanwhile(owner.deploy(file := {"job": replace(JOB, work=90), "worker": worker}))
+    await owner.sees(lambda: owner.story.runs)
+    await owner.activate("n1")
+    owner.meanwhile(owner.suffer("crashed daemons", "n2", 40))
+    await asyncio.sleep(20)
+    await owner.deploy(released(file, "job", work=1))
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_seed_without_a_restart_policy(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(file := {"seed": replace(JOB, restart="", work=60)})
+    await owner.activate("n1")
+    fault = owner.meanwhile(owner.suffer("crashed daemons", "n2", 45))
+    await asyncio.sleep(20)
+    await owner.deploy({**file, "worker": WORKER})
+    await owner.status()
+    await fault
+
+
 @history()
 async def cron_job_fails(owner: Owner) -> None:
     await owner.deploy({"job": replace(JOB, is_cron=True, restart="", flaw=Flaw.CRASHES)})

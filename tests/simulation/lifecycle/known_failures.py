@@ -46,16 +46,6 @@ KNOWN = {
         "scale_during_a_migration",
         "During an update, another task of the new release starts beside one that migrates.",
     ),
-    "job-doubled-by-lost-daemons": Known(
-        4,
-        "daemons_crash_under_a_job",
-        "A job starts again while its first run goes on, on a host that answers.",
-    ),
-    "job-starts-while-old-run-stops": Known(
-        4,
-        "deploy_supersedes_a_running_job",
-        "A deploy starts a changed job before the run that it replaces has stopped.",
-    ),
     "no-migration-on-empty-data": Known(
         4,
         "database_is_emptied",

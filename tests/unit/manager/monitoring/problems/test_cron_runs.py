@@ -1,15 +1,22 @@
 """A run of a cron job that blocks later runs is a warning."""
 
+from datetime import timedelta
+
 import pytest
 from msgspec.structs import replace
 
 from manager.apps.api_views.app import service_status
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_state import standing_of
 from manager.orchestration.tasks.readiness import readiness_of
+from shoal.model.api.problems import is_alerted
 from shoal.model.objects import JobStatus
 from shoal.model.states import TaskState
 from tests.builders import at, make_node, make_service, make_task, tables
 from tests.unit.manager.monitoring.problems.test_diagnosis import problems
 from tests.unit.manager.orchestration.services.test_cron_jobs import (
+    failing_job,
     message,
     service,
     spec,
@@ -71,3 +78,27 @@ def test_status_has_the_time_at_which_the_leader_starts_the_next_run():
     status = service_status(there.tables, job, readiness_of(there.tables, job), "")
     assert status.next_run == at(20 * 60)
     assert f"{status.next_run:%H:%M:%S}" in message(there)
+
+
+def test_failed_run_is_an_alerted_problem_until_a_run_succeeds():
+    there = failing_job()
+
+    def found():
+        standings = [standing_of(there.tables, service(there))]
+        return diagnose(there.tables, standings, Facts(now=there.now))
+
+    there.settle(timedelta(minutes=70))
+    (failed,) = found()
+    assert failed.title.startswith("The last run of cron job web failed")
+    assert "one attempt for each scheduled time" in failed.reason
+    assert is_alerted(failed)
+    there.fails = lambda _: False
+    there.wait(HOUR)
+    for _ in range(4):
+        there.decide()
+        there.obey(lambda task: task.status.state < TaskState.RUNNING)
+    assert [(problem.id, problem.title) for problem in found()] == [(failed.id, failed.title)]
+    there.wait(3 * HOUR)
+    assert [problem.id for problem in found()] == [failed.id, "cron-run/web"], "it also hangs"
+    there.settle(timedelta(minutes=1))
+    assert not found()
