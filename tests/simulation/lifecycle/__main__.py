@@ -7,11 +7,15 @@ import random
 import time
 import traceback
 from collections import Counter
+from collections.abc import Iterator
 
 from tests.simulation.lifecycle.histories import HISTORIES
 from tests.simulation.lifecycle.random_histories import random_history
 from tests.simulation.lifecycle.run import play
+from tests.simulation.lifecycle.story import Story
 from tests.simulation.quiet import quiet
+
+_OVERLAP = " during a command"
 
 
 def tell(name: str, *, has_store: bool) -> bool:
@@ -22,19 +26,32 @@ def tell(name: str, *, has_store: bool) -> bool:
     return not outcome.unknown
 
 
+def _steps(story: Story) -> Iterator[str]:
+    """Yield each command and fault, and again with `_OVERLAP` if a command was running."""
+    steps = [(c.verb, c.began) for c in story.commands]
+    for name, began in steps + [(fault.kind, fault.began) for fault in story.faults]:
+        yield name
+        if any(command.began < began for command in story.changes(began, began)):
+            yield name + _OVERLAP
+
+
 def search(first: int, minutes: float) -> bool:
     """Print each failure that is not known, with its seed; return whether there was none."""
     began, seed, kinds, failed = time.monotonic(), first, Counter[str](), 0
+    steps = Counter[str]()
     while time.monotonic() < began + 60 * minutes:
         try:
             outcome = play(random_history(seed))
             kinds.update(outcome.kinds)
+            steps.update(_steps(outcome.story))
             unknown = list(map(str, outcome.unknown))
         except Exception:  # noqa: BLE001 - the search goes on
             unknown = [traceback.format_exc()]
         for text in unknown:
             print(f"seed {seed}: {text}", flush=True)
         seed, failed = seed + 1, failed + bool(unknown)
+    for step in sorted(step for step in steps if not step.endswith(_OVERLAP)):
+        print(f"{steps[step]:6} times {step}, {steps[step + _OVERLAP]}{_OVERLAP}")
     for kind, count in kinds.most_common():
         print(f"{count:6} seeds with {kind}")
     print(

@@ -27,6 +27,7 @@ from tests.simulation.lifecycle.project import (
 )
 from tests.simulation.lifecycle.rules.new_before_old import REPAIR
 from tests.simulation.lifecycle.run import History
+from tests.simulation.lifecycle.story import NEW_LEADER
 from tests.simulation.releases.seen import Flaw
 from tests.simulation.world import Size
 
@@ -104,6 +105,27 @@ async def app_is_stopped_and_started(owner: Owner) -> None:
     await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
     await owner.stop()
     await owner.start()
+
+
+@history(nodes=3, managers=3)
+async def database_is_restored_under_a_new_leader(owner: Owner) -> None:
+    await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
+    await owner.back_up()
+    await owner.set_variable("api", 1)
+    restore = owner.meanwhile(owner.restore())
+    await asyncio.sleep(3)
+    await owner.suffer(NEW_LEADER, "", 3)
+    await restore
+
+
+@history(nodes=2)
+async def databases_node_is_removed_and_its_backup_restored(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(with_backend(SITE, "web", "db", DATABASE))
+    await owner.activate("n1")
+    await owner.back_up()
+    await owner.remove_node("n2")
+    await owner.restore("--lost")
 
 
 # -- rule 2

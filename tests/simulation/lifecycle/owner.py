@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from math import inf
 
+from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from tests.polling import until
@@ -15,6 +16,7 @@ from tests.simulation.lifecycle.project import APP, File, differences
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     NEW_LEADER,
+    REMOVAL,
     Command,
     Connection,
     Fault,
@@ -29,7 +31,13 @@ _FLAGS = {
     "--remove-orphans": {"RemoveOrphans": True},
     "--no-canary": {"Canary": {"Skip": True}},
     "--preview": {"Canary": {"Preview": True}},
+    "--lost": {"Lost": True},
+    "--no-backup": {"SkipBackup": True},
 }
+_SCHEDULE = ScheduleRequest(
+    spec=ScheduleSpec(cron="@yearly", destination=Destination(location="/backups"), keep=3),
+    credentials=Credentials(passphrase="secret"),
+)
 
 
 class Owner:
@@ -106,6 +114,33 @@ class Owner:
         body = {"Replicas": {service: replicas}} | self._request_id()
         return await self._follow("scale", body, f"{service}={replicas}")
 
+    async def set_variable(self, service: str, value: int) -> Command:
+        body = {"Set": {"STORED": str(value)}, "Services": [service]} | self._request_id()
+        async with self._terminal("env set", service) as terminal:
+            await terminal.follow("variables", body)
+        return terminal.command
+
+    async def back_up(self) -> Command:
+        """Schedule backups of all volumes, which takes the first ones at once."""
+        async with self._terminal("backup", afterwards=0) as terminal:
+            await terminal.ask("POST", "/shoal/v1/backup/schedule", _SCHEDULE)
+            status = await terminal.ask("PUT", "/shoal/v1/backup/volumes", {})
+            while any(volume["IsBusy"] for volume in status["Volumes"]):
+                await asyncio.sleep(1)
+                status = await terminal.ask("GET", f"{APP_PATH}/backups/status")
+        return terminal.command
+
+    async def restore(self, *flags: str) -> Command:
+        body = {k: v for flag in flags for k, v in _FLAGS[flag].items()}
+        async with self._terminal("restore", flags=flags) as terminal:
+            plan = await terminal.fetch("POST", f"{APP_PATH}/restore/plan", body)
+            for effect in plan["Effects"]:
+                terminal.show(f"- {effect}")
+            body["Snapshots"] = [volume["Snapshot"] for volume in plan["Volumes"]]
+            status = await terminal.fetch("POST", f"{APP_PATH}/restore", body)
+            await terminal.follow_restore(status)
+        return terminal.command
+
     async def status(self) -> Command:
         """Show the cluster's problems, and what the app's services say."""
         async with self._terminal("status", afterwards=0) as terminal:
@@ -135,9 +170,23 @@ class Owner:
     async def activate(self, node: str) -> Command:
         return await self._set_availability("activate", node, "active")
 
-    async def _set_availability(self, verb: str, node: str, availability: str) -> Command:
+    async def remove_node(self, node: str) -> Command:
+        """Drain a worker, and remove it without waiting, as `node rm --force` does."""
+        drain = await self._set_availability("drain", node, "drain", afterwards=0)
+        if drain.exit_code != 0:
+            return drain
+        async with self._terminal("node rm", node) as terminal:
+            await terminal.ask("DELETE", f"/nodes/{node}?force=1")
+            now = self.world.truth.now()
+            self.story.faults.append(Fault(REMOVAL, node, terminal.command.began, now))
+            self.world.visitors.removed.add(node)
+        return terminal.command
+
+    async def _set_availability(
+        self, verb: str, node: str, availability: str, afterwards: float = AFTERWARDS
+    ) -> Command:
         path = f"/shoal/v1/nodes/{node}"
-        async with self._terminal(verb, node) as terminal:
+        async with self._terminal(verb, node, afterwards=afterwards) as terminal:
             if verb == "drain":
                 forecast = await terminal.fetch("GET", f"{path}/forecast?event=drain")
                 for notice in forecast.get("Notices") or ():

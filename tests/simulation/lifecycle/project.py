@@ -33,6 +33,7 @@ class Service(Program, frozen=True, kw_only=True):
         owner: for a sidecar, the service whose network it shares.
         is_cron: it is a job that runs every minute.
         is_judged: false for `x-shoal-release: {judge: off}`.
+        abandons: the node whose volumes it gives up.
     """
 
     image: str
@@ -52,6 +53,7 @@ class Service(Program, frozen=True, kw_only=True):
     owner: str = ""
     is_cron: bool = False
     is_judged: bool = True
+    abandons: str = ""
 
     @property
     def urls(self) -> list[str]:
@@ -73,6 +75,7 @@ JOB = Service(image="job", kind=Kind.JOB, restart="no", work=2)
 MIGRATION = replace(
     JOB, image="migrate", migrates=True, database="db", depends_on={"db": HEALTHY}
 )
+SEED = replace(JOB, image="seed", depends_on={"db": STARTED})
 
 
 def is_sound(file: File) -> bool:
@@ -217,10 +220,14 @@ def _service(service: Service) -> dict:
 
 
 def _deploy(service: Service) -> dict:
+    labels = {
+        "shoal.job.schedule": service.is_cron and "* * * * *",
+        "shoal.volumes.abandon": service.abandons,
+    }
     return _filled(
         mode="replicated-job" if service.is_cron else "global" * (not service.replicas),
         replicas=0 if service.kind is Kind.JOB or service.owner else service.replicas,
-        labels=service.is_cron and {"shoal.job.schedule": "* * * * *"},
+        labels=_filled(**labels),
         update_config=service.order and {"order": service.order, "parallelism": 1},
         resources=service.memory and {"reservations": {"memory": f"{service.memory}g"}},
         placement=service.node and {"constraints": [f"node.hostname=={service.node}"]},

@@ -15,6 +15,7 @@ from tests.simulation.lifecycle.project import (
     DATABASE,
     JOB,
     MIGRATION,
+    SEED,
     WEB,
     WORKER,
     File,
@@ -23,6 +24,7 @@ from tests.simulation.lifecycle.project import (
     with_backend,
     without,
 )
+from tests.simulation.lifecycle.rules.going_on import LONGEST
 from tests.simulation.lifecycle.rules.new_before_old import REPAIR
 from tests.simulation.lifecycle.run import History
 from tests.simulation.lifecycle.story import NEW_LEADER, RECOVERY
@@ -44,7 +46,11 @@ async def _script(owner: Owner) -> None:
     """Half of the owners are impatient, and a third of the histories have faults."""
     rng, writer = owner.rng, _Writer(owner)
     is_impatient, has_faults = rng.random() < 0.5, rng.random() < 0.35
-    await owner.deploy(writer.sound)
+    first = owner.meanwhile(owner.deploy(writer.sound))
+    is_hasty = is_impatient and rng.random() < 0.2
+    await asyncio.wait([first], timeout=rng.uniform(0.1, 12) if is_hasty else PATIENCE)
+    if owner.story.volumes and first.done() and rng.random() < 0.6:
+        await owner.back_up()
     faults = owner.meanwhile(_faults(owner)) if has_faults else None
     for _ in range(STEPS):
         step = owner.meanwhile(writer.next_step())
@@ -54,8 +60,10 @@ async def _script(owner: Owner) -> None:
             await asyncio.sleep(REPAIR)
     if faults is not None:
         await faults
+    if owner.story.faults:
         await asyncio.sleep(RECOVERY)
-    await _put_right(owner, writer.sound)
+    last = owner.meanwhile(_put_right(owner, writer.sound))
+    await asyncio.wait([last], timeout=2 * LONGEST)
 
 
 async def _faults(owner: Owner) -> None:
@@ -69,16 +77,27 @@ async def _faults(owner: Owner) -> None:
 async def _put_right(owner: Owner, file: File) -> None:
     """A person can always go on: one deploy repairs the app, and the cluster comes to rest."""
     now = owner.world.truth.now()
-    for node in sorted(owner.story.closed_nodes(now, now)):
+    for node in sorted(owner.story.closed_nodes(now, now) - owner.story.removed_nodes()):
         await owner.activate(node)
+    for node in owner.story.removed_nodes():
+        file = _without_node(file, node)
     await owner.status()
     for name in [name for name, service in file.items() if service.is_cron]:
         file = without(file, name)
     command = await owner.deploy(file, "--remove-orphans")
     if command.exit_code == 1 and not owner.story.is_undisturbed(command):
-        await asyncio.wait(owner.background, timeout=PATIENCE)
+        others = set(owner.background) - {asyncio.current_task()}
+        await asyncio.wait(others, timeout=PATIENCE)
         await owner.deploy(file, "--remove-orphans")
     owner.world.must_rest = True
+
+
+def _without_node(file: File, node: str) -> File:
+    """Bind no service to a removed node, and give up the data that is still there."""
+    for name, service in file.items():
+        bound = "" if service.node == node else service.node
+        file = changed(file, name, node=bound, abandons=node if service.volume else "")
+    return file
 
 
 def _first_file(rng: random.Random) -> File:
@@ -94,7 +113,8 @@ def _first_file(rng: random.Random) -> File:
         file = with_backend(file, "web", "api", api)
     if maybe(0.5):
         client = "api" if has_api else "web"
-        database = replace(DATABASE, has_check=maybe(0.7), work=3 * maybe(0.3))
+        work, start = rng.choice((0, 0, 0, 0, 3, 20)), rng.choice((1, 1, 1, 12))
+        database = replace(DATABASE, has_check=maybe(0.7), work=work, start=start)
         file = with_backend(file, client, "db", database)
         file = changed(file, client, is_impatient=maybe(0.3))
         if maybe(0.4):
@@ -103,10 +123,13 @@ def _first_file(rng: random.Random) -> File:
             file = {**changed(file, client, depends_on=waits), "migrate": job}
         elif maybe(0.5):
             file = changed(file, client, work=2, database="db", has_check=True)
+        if maybe(0.2):
+            file = {**file, "seed": replace(SEED, restart=rng.choice(("no", "")))}
     if maybe(0.2):
         file = {**file, "worker": replace(WORKER, replicas=rng.choice((1, 2)))}
     if maybe(0.15):
-        file = {**file, "report": replace(JOB, is_cron=True, restart="")}
+        report = replace(JOB, is_cron=True, restart="", work=rng.choice((2, 2, 25, 70)))
+        file = {**file, "report": report}
     return file
 
 
@@ -125,7 +148,10 @@ class _Writer:
     def next_step(self) -> Step:
         owner, rng, story = self._owner, self._rng, self._owner.story
         last, now = story.commands[-1], owner.world.truth.now()
-        closed = sorted(story.closed_nodes(now, now))
+        closed = sorted(story.closed_nodes(now, now) - story.removed_nodes())
+        has_backup = bool(story.commands_of("backup"))
+        if last.verb == "node rm" and has_backup and rng.random() < 0.7:
+            return owner.restore("--lost")
         if last.is_held and rng.random() < 0.8:
             return rng.choice((owner.promote, owner.promote, owner.abort))()
         if last.verb == "stop" and rng.random() < 0.8:
@@ -133,17 +159,30 @@ class _Writer:
         if closed and rng.random() < 0.4:
             return owner.activate(closed[0])
         is_migrating = any(work.ended > now for _, work in story.works())
-        if rng.random() < (0.25 if is_migrating else 0.6):
+        if rng.random() < (0.25 if is_migrating else 0.5):
             return self._deploy()
         name = rng.choice([n for n, s in self.sound.items() if s.kind is not Kind.JOB])
-        steps: list[Callable[[], Step]] = [owner.rollback] * 4
+        steps: list[Callable[[], Step]] = [owner.rollback] * (4 if self._number > 1 else 1)
         steps += [owner.restart, partial(owner.restart, name), owner.stop]
+        steps += [partial(owner.set_variable, name, len(story.commands))] * 2
+        steps += [
+            owner.restore,
+            owner.restore,
+            partial(owner.restore, "--no-backup"),
+        ] * has_backup
         if not self.sound[name].volume and not self.sound[name].owner:
             steps.append(partial(owner.scale, name, rng.randint(1, 3)))
-        if len(owner.world.hosts) > 1 and not closed:
+        if len(owner.world.hosts) > 1 and not story.closed_nodes(now, now):
             node = rng.choice(list(owner.world.hosts))
             steps += [partial(owner.drain, node)] * 2 + [partial(owner.pause, node)]
+            if node not in owner.world.manager_nodes:
+                steps += [partial(self._remove_node, node)] * 2
         return rng.choice(steps)()
+
+    async def _remove_node(self, node: str) -> None:
+        await self._owner.remove_node(node)
+        if self._rng.random() < 0.5:
+            self.sound = _without_node(self.sound, node)
 
     async def _start_empty(self) -> None:
         await self._owner.remove_volumes()
@@ -219,7 +258,8 @@ class _Writer:
         if service.volume or has_sidecar:
             return
         yield changed(file, name, replicas=rng.choice((0, 1, 2, 2)))
-        yield changed(file, name, node=rng.choice(("", *self._owner.world.hosts)))
+        nodes = sorted(self._owner.world.hosts.keys() - self._owner.story.removed_nodes())
+        yield changed(file, name, node=rng.choice(("", *nodes)))
         yield changed(file, name, order=rng.choice(("stop-first", "start-first")))
         if service.replicas == 1 and "side" not in file:
             yield project.with_sidecar(file, name)

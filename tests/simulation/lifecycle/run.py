@@ -7,17 +7,28 @@ from dataclasses import dataclass
 
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
-from tests.simulation.components import REAL
+from tests.simulation.components import REAL, Components
 from tests.simulation.lifecycle.known_failures import KNOWN
 from tests.simulation.lifecycle.owner import Owner
-from tests.simulation.lifecycle.rules import exit_zero, jobs, migrations, new_before_old, waits
+from tests.simulation.lifecycle.rules import (
+    exit_zero,
+    going_on,
+    jobs,
+    migrations,
+    new_before_old,
+    waits,
+)
 from tests.simulation.lifecycle.story import Failure, Story
 from tests.simulation.releases.world import ReleaseWorld
 from tests.simulation.world import Size, run_world
 
-RULES = (exit_zero, new_before_old, migrations, jobs, waits)
+RULES = (exit_zero, new_before_old, migrations, jobs, waits, going_on)
 _TOLD = ("terminal ", "program: ", "fault: ", "leader: ", "VIOLATED: ")
 _REPEAT_SECONDS = 5.0
+_PARTS = Components(
+    controllers=[row for row in REAL.controllers if row.name != "definition backups"]
+)
+"""The simulated storage takes only volumes."""
 
 
 @dataclass(frozen=True)
@@ -81,7 +92,7 @@ def play(history: History, table: Sequence[Row] = TABLE) -> Outcome:
                 task.cancel()
 
     world = run_world(
-        lambda group: ReleaseWorld(history.seed, table, REAL, group, script, history.size)
+        lambda group: ReleaseWorld(history.seed, table, _PARTS, group, script, history.size)
     )
     (story,) = stories
     failures = [failure for rule in RULES for failure in rule.check(story)]

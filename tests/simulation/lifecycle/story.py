@@ -13,8 +13,10 @@ RECOVERY = 30.0
 """For how many seconds after its end a fault may still have effects."""
 AFTERWARDS = 4.0
 """For how many seconds after a command the visits show its result."""
-RELEASES = ("deploy", "rollback", "promote", "abort")
+RELEASES = ("deploy", "rollback", "promote", "abort", "env set")
 NEW_LEADER = "new leader"
+REMOVAL = "removal"
+"""The fault that a node is to its tasks when the owner removes it by force."""
 _DOWNTIME = re.compile(r"warning: downtime: service ([\w-]+): ")
 
 
@@ -133,7 +135,7 @@ class Story:
     def changes(self, since: float, until: float) -> list[Command]:
         """Return the commands that may change something and run at some time in a period."""
         running = (c for c in self.commands if c.began <= until and c.ended >= since)
-        return [command for command in running if command.verb != "status"]
+        return [command for command in running if command.verb not in ("status", "backup")]
 
     def is_alone(self, command: Command, afterwards: float = 0.0) -> bool:
         return self.changes(command.began, command.ended + afterwards) == [command]
@@ -146,8 +148,14 @@ class Story:
         """Whether a service has had a property in any file so far, and so may still have it."""
         return any(name in file and has(file[name]) for file in self.files(until))
 
+    def removed_nodes(self, until: float = inf) -> set[str]:
+        return {f.node for f in self.faults if f.kind == REMOVAL and f.began <= until}
+
     def closed_nodes(self, since: float, until: float) -> set[str]:
-        """Return the nodes that are drained or paused at some time in a period."""
+        """Return the nodes that are drained or paused at some time in a period.
+
+        A node is drained before its removal, and so stays closed.
+        """
         closed: set[str] = set()
         for command in self.commands_of("drain", "pause", "activate", until=until):
             if command.verb != "activate":
@@ -171,6 +179,19 @@ class Story:
         period = command.began, command.ended + afterwards
         is_whole = not self.has_broken_node(*period) and not self.closed_nodes(*period)
         return is_whole and self.is_alone(command, afterwards) and period[1] <= self.ended
+
+    def has_last_word(self, command: Command) -> bool:
+        """Like `is_undisturbed`, but earlier commands may still run, and nodes may be gone."""
+        period = command.began, min(command.ended, self.ended)
+        closed = self.closed_nodes(*period) - self.removed_nodes()
+        is_whole = not closed and not self.has_broken_node(*period)
+        return is_whole and self.changes(*period)[-1] is command
+
+    def meets_restore(self, command: Command) -> bool:
+        """Whether a command is refused because an earlier restore is at work on the data."""
+        running = self.changes(command.began, command.ended)
+        is_restoring = any(c.verb == "restore" and c is not command for c in running)
+        return is_restoring and command.says("restore", "--cancel|let it finish")
 
     # -- programs and visitors
 

@@ -25,6 +25,7 @@ from tests.simulation.truth import Truth
 
 APP_PATH = f"/shoal/v1/apps/{APP}"
 _ATTEMPTS, _RETRY_SECONDS = 30, 2.0
+_POLL_SECONDS = 0.5
 
 
 def deploy_request(file: File) -> dict:
@@ -79,6 +80,29 @@ class Terminal:
     async def fetch(self, method: str, path: str, body: object = None) -> Any:
         """Send a request once, and return its response. Raises `ClusterError`."""
         return await self._client().fetch_json(_request(method, path, body))
+
+    async def ask(self, method: str, path: str, body: object = None) -> Any:
+        """Like `fetch`, for a request that the CLI repeats while the cluster is unavailable."""
+        for _ in range(_ATTEMPTS):
+            try:
+                return await self.fetch(method, path, body)
+            except Unavailable as error:
+                self.show(f"Retrying: {error}")
+                await asyncio.sleep(_RETRY_SECONDS)
+        return await self.fetch(method, path, body)
+
+    async def follow_restore(self, status: dict) -> None:
+        """Show the steps of a restore, until it has ended."""
+        identity, shown = status["ID"], 0
+        while status["ID"] == identity:
+            for step in status["Steps"][shown:]:
+                self.show(step)
+            shown = len(status["Steps"])
+            if status["State"] != "running":
+                return self.exit(int(status["State"] != "done"), status["Error"])
+            await asyncio.sleep(_POLL_SECONDS)
+            status = await self.ask("GET", f"{APP_PATH}/restore")
+        return self.exit(1, "this restore has ended, and another one has begun")
 
     async def follow(self, path: str, body: dict) -> None:
         """Show a request's events. As the CLI does, repeat any request but a restart."""

@@ -1,4 +1,4 @@
-"""The requests of managers to agents that releases need: such as probes and traffic."""
+"""The requests of managers to agents that releases need: probes, traffic and volumes."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -14,6 +14,8 @@ from manager.daemon.wiring import Environment
 from manager.ingress.service_probes import probe_service
 from shoal import __version__
 from shoal.common.clock import monotonic
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.apps.probes import Probe
 from shoal.model.api.routes.shoal_routes import CANARY_PROBE, LISTENING_PORTS
 from shoal.model.errors import Unavailable
@@ -23,22 +25,26 @@ from shoal.model.objects import Service
 from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, TrafficQuery
 from tests.doubles.environment import OutsideServices
 from tests.simulation.hosts import Host
+from tests.simulation.managers import Manager
 from tests.simulation.network import Network
 from tests.simulation.releases.programs import Programs
 from tests.simulation.releases.seen import HELD
 from tests.simulation.releases.traefik import Traefik
+from tests.simulation.releases.volume_jobs import Answer, VolumeJobs
 
 _PROBE_SECONDS = 5
+_OF_MANAGERS = ("/shoal/v1/apps/", "/shoal/v1/backup/")
 
 
 class _Writer:
     """The manager's end of a connection. It takes one request, in one write."""
 
-    def __init__(self, on_request: Callable[[str, str], None]) -> None:
+    def __init__(self, on_request: Callable[[str, str, bytes], None]) -> None:
         self._on_request = on_request
 
     def write(self, request: bytes) -> None:
-        self._on_request(*request.decode().split()[:2])
+        head, _, body = request.partition(b"\r\n\r\n")
+        self._on_request(*head.decode().split()[:2], body)
 
     def is_closing(self) -> bool:
         return False
@@ -58,6 +64,7 @@ class AgentApis(OutsideServices):
     def __init__(
         self,
         hosts: Mapping[NodeID, Host],
+        managers: Mapping[NodeID, Manager],
         traefiks: Mapping[NodeID, Traefik],
         programs: Programs,
         network: Network,
@@ -65,6 +72,8 @@ class AgentApis(OutsideServices):
     ) -> None:
         super().__init__(network.send_syn)
         self._hosts = hosts
+        self._managers = managers
+        self._volumes = VolumeJobs(programs)
         self._traefiks = traefiks
         self._programs = programs
         self._network = network
@@ -80,6 +89,7 @@ class AgentApis(OutsideServices):
             chosen = real if self._programs.runs else environment.probe_service
             return await chosen(service, *more, **named)
 
+        environment.backups.open_volumes = self._volumes.storage.opened
         return replace(environment, probe_service=probe)
 
     @override
@@ -110,11 +120,14 @@ class AgentApis(OutsideServices):
 
     async def _connect(self, manager: NodeID, node: NodeID) -> AgentConnection:
         await self._reach(manager, node)
-        reader = asyncio.StreamReader()
+        reader, agent = asyncio.StreamReader(), self._hosts[node].agent
 
-        async def respond(method: str, target: str) -> None:
-            status, content = await self._handle(node, method, target)
-            body = msgspec.json.encode(content)
+        async def respond(method: str, target: str, request: bytes) -> None:
+            status, content = await self._handle(node, method, target, request)
+            if self._hosts[node].agent is not agent:
+                reader.feed_eof()
+                return
+            body = msgspec.json.encode(content) + b"\n"
             reader.feed_data(
                 b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n" % (status, len(body))
             )
@@ -123,22 +136,32 @@ class AgentApis(OutsideServices):
         writer = _Writer(lambda *request: self._group.create_task(respond(*request)))
         return AgentConnection(reader, writer)
 
-    async def _handle(self, node: NodeID, method: str, target: str) -> tuple[int, object]:
+    async def _handle(self, node: NodeID, method: str, target: str, body: bytes) -> Answer:
         url = urlsplit(target)
+        query = dict(parse_qsl(url.query))
+        if url.path.startswith(_OF_MANAGERS):
+            return await self._pass_on(node, Request(method, target, [JSON_CONTENT], body))
         if url.path == "/version":
             return 200, {"GitCommit": f"shoal-{__version__}"}
         if url.path == CANARY_PROBE.path():
-            return await self._probe(self._traefiks[node], **dict(parse_qsl(url.query)))
+            return await self._probe(self._traefiks[node], **query)
         for container in self._hosts[node].containers.containers.values():
             if url.path == LISTENING_PORTS.path(id=container.state.container_id or "-"):
                 return 200, sorted(self._programs.ports(container))
-        if method == "DELETE" and url.path.startswith("/volumes/"):
-            if self._programs.remove_volume(node, url.path.removeprefix("/volumes/")):
-                return 200, {}
-            return 409, {"message": "volume is in use"}
-        return 404, {"message": "simulated agents have no images, logs or files"}
+        answer = await self._volumes.answer(node, method, url.path, query, body)
+        return answer or (404, {"message": "simulated agents have no images, logs or files"})
 
-    async def _probe(self, traefik: Traefik, service: str, **counts: str) -> tuple[int, object]:
+    async def _pass_on(self, node: NodeID, request: Request) -> Answer:
+        """Send a request that another manager has relayed to the leader."""
+        if (manager := self._managers.get(node)) is None:
+            return 503, {"message": f"the manager on {node} does not run"}
+        try:
+            async with Client(node, manager.connect).send(request) as response:
+                return response.status, msgspec.Raw(await response.read())
+        except Unavailable as error:
+            return 503, {"message": str(error)}
+
+    async def _probe(self, traefik: Traefik, service: str, **counts: str) -> Answer:
         for _ in range(4 * _PROBE_SECONDS):
             traefik.reload()
             if traefik.runs and traefik.probe(service, "new") not in (None, HELD):

@@ -165,6 +165,14 @@ class Programs:
         volume.removed = self._truth.now()
         return True
 
+    def restore_volume(self, node: NodeID, name: str, schema: int) -> bool:
+        """Give a volume the data of a backup. Return False if a program uses the volume."""
+        if not self.remove_volume(node, name):
+            return False
+        self._volume(node, name).restored = schema
+        self._truth.say(f"program: {name} on {node} is restored, with schema {schema}")
+        return True
+
     # -- what the programs do
 
     async def _live(self, process: _Process) -> None:
@@ -190,7 +198,7 @@ class Programs:
                     raise _Exit
         if program.work and program.kind is Kind.SERVER:
             await self._migrate(process)
-        elif program.work and volume and not volume.works:
+        elif program.work and volume and volume.is_empty:
             # As with PostgreSQL's image, a volume with half an import does not count as empty.
             await self._write(process, volume, "import")
         run.port = program.port + (program.flaw is Flaw.WRONG_PORT)

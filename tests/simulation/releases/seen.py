@@ -126,18 +126,27 @@ class Work:
 
 @dataclass(eq=False)
 class Volume:
-    """A volume on one node. One that is removed and created again is another `Volume`."""
+    """A volume on one node. One that is created again or restored is another `Volume`.
+
+    Attributes:
+        restored: the schema of the backup from which it has its data, if it has.
+    """
 
     name: str
     node: str
     created: float
     removed: float = inf
     works: list[Work] = field(default_factory=list)
+    restored: int | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.works and self.restored is None
 
     def schema_at(self, time: float) -> int:
         """Return the newest release whose migration had finished; 0 if there was none."""
         done = (w for w in self.works if w.what == "migration" and w.finished <= time)
-        return max((work.by.program.release for work in done), default=0)
+        return max((work.by.program.release for work in done), default=self.restored or 0)
 
 
 class Miss(StrEnum):

@@ -32,6 +32,7 @@ class Visitors:
         statuses: the number of responses, by domain, whether it was a GET, and status.
         urls: the domains and published ports, such as `:8000`, whose visits are recorded. Each
             gets one request for each tick.
+        removed: the nodes that the owner has taken out of the DNS.
     """
 
     def __init__(
@@ -43,6 +44,7 @@ class Visitors:
     ) -> None:
         self.urls: list[str] = []
         self.visits: list[Visit] = []
+        self.removed: set[str] = set()
         self._programs = programs
         self.rates: dict[str, int] = {}
         self.statuses: Counter[tuple[str, bool, int]] = Counter()
@@ -86,7 +88,8 @@ class Visitors:
 
     def nodes(self) -> list[NodeID]:
         """Return the nodes to which the DNS sends visitors: those that run a Traefik."""
-        return [node for node, traefik in self.traefiks.items() if traefik.runs]
+        running = (node for node, traefik in self.traefiks.items() if traefik.runs)
+        return [node for node in running if node not in self.removed]
 
     async def _visit(self, node: NodeID, url: str) -> None:
         sent = monotonic()

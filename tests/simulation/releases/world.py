@@ -80,7 +80,9 @@ class ReleaseWorld(World):
         self.programs = programs = Programs(self.hosts, self.network, truth, self._group)
         self.visitors = Visitors(self.hosts, self.managers, programs, self._new_rng())
         traefiks = self.visitors.traefiks
-        self.outside = AgentApis(self.hosts, traefiks, programs, self.network, self._group)
+        self.outside = AgentApis(
+            self.hosts, self.managers, traefiks, programs, self.network, self._group
+        )
         self.canaries, self.scaling = Canaries(truth), Scaling(truth)
         self.restarts = Restarts(truth)
         general = (LeaderWrites(truth), TaskStates(truth), UniqueResources(truth))

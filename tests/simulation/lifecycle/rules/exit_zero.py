@@ -15,6 +15,7 @@ def check(story: Story) -> Iterator[Failure]:
         is_whole = not story.faults_in(command.began, command.ended)
         if is_whole and command.says("^Retrying: |internal error"):
             yield Failure(1, "request-breaks-off", command.began, f"`{command}` hits an error")
+    yield from _restores(story)
     for command in story.commands_of("deploy", "rollback", "promote"):
         checks = [_canary_without_evidence, _reachable_with_errors]
         if command.file is not None and command.exit_code == 0 and not command.is_held:
@@ -25,6 +26,22 @@ def check(story: Story) -> Iterator[Failure]:
         for findings in checks:
             for kind, sentence in findings(story, command):
                 yield Failure(1, kind, at, f"`{command}` {sentence}")
+
+
+def _restores(story: Story) -> Iterator[Failure]:
+    """After a restore, a volume has the backup's data, and the URLs that worked do so again."""
+    for command in story.commands_of("restore"):
+        if command.exit_code != 0:
+            continue
+        began, ended = command.began, command.ended
+        if not any(v.restored is not None and began < v.created < ended for v in story.volumes):
+            yield Failure(1, "nothing-restored", ended, f"`{command}` has replaced no data")
+        is_clear = story.is_undisturbed(command, AFTERWARDS)
+        for url in story.urls() if is_clear and all(map(is_sound, story.files(ended))) else ():
+            replies = story.replies(url, ended, ended + AFTERWARDS)
+            if story.worked_before(command, url) and not any(r.is_ok for r in replies):
+                sentence = f"`{command}` exited with 0, but {url} does not work"
+                yield Failure(1, "down-after-restore", ended, sentence)
 
 
 def _results(story: Story, command: Command) -> Iterator[tuple[str, str, list[Reply]]]:
@@ -132,7 +149,10 @@ def _reachable_with_errors(story: Story, command: Command) -> Findings:
 
 
 def _failed_without_reason(story: Story, command: Command) -> Findings:
-    """A file without a mistake is deployed, if the cluster is whole. No gap fails a deploy."""
+    """A file without a mistake is deployed, if the cluster is whole. No gap fails a deploy.
+
+    It takes over from the commands that still run.
+    """
     file = command.file
     has_orphans = any(old.keys() - file.keys() for old in story.files(command.began))
     if has_orphans and "--remove-orphans" not in command.flags:
@@ -141,8 +161,11 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
         return  # not every change can have a preview
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
-    if not is_sound(file) or not story.is_undisturbed(command):
+    if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):
         return
+    for node in story.removed_nodes(command.ended):
+        if any(s.node == node or (s.volume and s.abandons != node) for s in file.values()):
+            return
     during = [run for run in story.runs if command.began <= run.began <= command.ended]
     failed = [run for run in during if run.service in command.rolled_back]
     kind = "sound-deploy-fails"

@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from tests.simulation.lifecycle.project import COMPLETED, HEALTHY
-from tests.simulation.lifecycle.story import AFTERWARDS, RELEASES, Failure, Story, word
+from tests.simulation.lifecycle.story import AFTERWARDS, RELEASES, REMOVAL, Failure, Story, word
 from tests.simulation.releases.seen import End, Kind, Run
 
-SILENT_HOSTS = ("power cut", "reboot", "partition")
+SILENT_HOSTS = ("power cut", "reboot", "partition", REMOVAL)
 """The faults during which a host does not answer."""
 
 

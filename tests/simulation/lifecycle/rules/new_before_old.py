@@ -124,6 +124,15 @@ def _gap_was_announced(outage: Outage) -> bool:
     return any(command.announced(outage.began) & outage.services for command in commands)
 
 
+def _restore_has_named_it(outage: Outage) -> bool:
+    """The plan of a restore lists the services that stop, and those that restart."""
+    return any(
+        restore.says("stop meanwhile|restart afterwards", word(name), until=outage.began)
+        for restore in outage.commands("restore")
+        for name in outage.services
+    )
+
+
 def _owner_has_stopped_it(outage: Outage) -> bool:
     """A stop lasts until a later command has started all services."""
     story = outage.story
@@ -139,7 +148,7 @@ def _owner_has_dropped_the_url(outage: Outage) -> bool:
     commands = outage.story.commands_of(*RELEASES, until=outage.began)
     done = [c for c in commands if c.file and c.exit_code == 0 and not c.is_held]
     since = max((c.began for c in done if c.ended + PAUSE < outage.began), default=0)
-    files = [c.file for c in commands if c.began >= since]
+    files = [c.file for c in commands if c.began >= since and c.verb != "env set"]
     if None in files:  # a failed rollback or an abort does not say where it has led
         files = outage.story.files(outage.began)
     return any(all(outage.url not in s.urls for s in file.values()) for file in files)
@@ -198,6 +207,7 @@ def _task_cannot_leave_its_node(outage: Outage) -> bool:
 EXCUSES = (
     _node_is_broken,
     _gap_was_announced,
+    _restore_has_named_it,
     _owner_has_stopped_it,
     _owner_has_dropped_the_url,
     _program_is_at_fault,
@@ -253,7 +263,9 @@ def _without_successor(story: Story, run: Run) -> Iterator[Failure]:
     if any(other.began < until and other.ended > run.ended for other in story.runs_of(name)):
         return
     changes = story.changes(run.ended - SUCCESSION, until)
-    is_asked = any(command.verb not in ("deploy", "restart", "pause") for command in changes)
+    is_asked = any(
+        command.verb not in ("deploy", "env set", "restart", "pause") for command in changes
+    )
     is_asked |= any(c.target == run.node for c in story.commands_of("drain", until=run.ended))
     versions = [file.get(name) for file in story.files(until)]
     versions = list(dropwhile(lambda service: service is None, versions))

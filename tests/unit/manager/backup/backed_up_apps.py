@@ -4,7 +4,6 @@ Only restic and the nodes' disks are substitutes. A volume's content is one stri
 """
 
 import asyncio
-from collections import defaultdict
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -12,7 +11,6 @@ from msgspec.structs import replace
 
 from manager.api.backups.cluster import BackupHandlers
 from manager.api.backups.volume_backups import VolumeBackupHandlers
-from manager.backup.storage.repository import RepositoryDamaged
 from manager.backup.volume_controller import VolumeBackups
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.status import backup_status
@@ -41,6 +39,7 @@ from shoal.model.states import NodeState
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 from tests.controllers import run_controller
+from tests.doubles.backup_storage import Storage
 from tests.polling import until
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
@@ -68,58 +67,6 @@ def app_with(*volumes: str, on: str = "", **more: object) -> dict:
         },
         "volumes": {name: {} for name in volumes},
     }
-
-
-class Repository:
-    def __init__(self) -> None:
-        self.saved: dict[str, tuple[Snapshot, str]] = {}
-        self.is_damaged = False
-        self.turns: list[int] = []
-        self.prunes = 0
-        self.listings = 0
-
-    async def snapshots(self):
-        self.listings += 1
-        return [snapshot for snapshot, _ in self.saved.values()]
-
-    async def verify(self, turn):
-        if self.is_damaged:
-            raise RepositoryDamaged("a pack is missing")
-        self.turns.append(turn)
-
-    async def forget(self, snapshots):
-        for snapshot in snapshots:
-            del self.saved[snapshot.id]
-
-    async def prune(self):
-        self.prunes += 1
-
-    @property
-    def contents(self) -> list[str]:
-        return [content for _, content in self.saved.values()]
-
-
-class Storage:
-    def __init__(self) -> None:
-        self.repositories = defaultdict(Repository)
-
-    @asynccontextmanager
-    async def opened(self, _source, _mark):
-        yield self
-
-    async def mark(self):
-        return "mark"
-
-    async def check_passphrase(self):
-        return None
-
-    async def volumes(self):
-        return sorted(self.repositories)
-
-    async def open_or_create(self, name):
-        return self.repositories[name]
-
-    open = open_or_create
 
 
 class Disks:

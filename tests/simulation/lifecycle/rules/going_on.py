@@ -1,0 +1,52 @@
+"""A person can always go on: a deploy, rollback, restore, stop or `node rm` takes over.
+
+Its failures count for rule 5, since a refusal leaves the owner waiting. Rule 1 has the deploy.
+"""
+
+from collections.abc import Iterator
+
+from tests.simulation.lifecycle.project import is_sound
+from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story
+
+LONGEST = 300.0
+"""No command that has the last word takes more seconds, with these programs."""
+_NOTHING_TO_DO = {
+    "rollback": "no earlier version that worked|nothing to roll back",
+    "restore": "has no backup|nothing to restore|is on a down or removed node",
+}
+"""The refusals that do not depend on what is in progress."""
+
+
+def check(story: Story) -> Iterator[Failure]:
+    for command in story.commands_of("deploy", "rollback", "restore", "stop", "node rm"):
+        if not story.has_last_word(command):
+            continue
+        if min(command.ended, story.ended) > command.began + LONGEST:
+            sentence = f"`{command}` has not ended after {LONGEST:g} s"
+            yield Failure(5, "command-never-ends", command.began + LONGEST, sentence)
+        elif command.exit_code == 1 and not _may_fail(story, command):
+            sentence = f"`{command}` fails: {command.result}"
+            yield Failure(5, "command-does-not-take-over", command.ended, sentence)
+        elif command.exit_code == 0 and command.verb == "stop":
+            yield from _stays_stopped(story, command)
+
+
+def _may_fail(story: Story, command: Command) -> bool:
+    if command.verb == "deploy" or story.meets_restore(command):
+        return True
+    if command.verb not in _NOTHING_TO_DO:
+        return False
+    may_meet_mistake = command.lines and not all(map(is_sound, story.files(command.began)))
+    return may_meet_mistake or command.says(_NOTHING_TO_DO[command.verb])
+
+
+def _stays_stopped(story: Story, stop: Command) -> Iterator[Failure]:
+    """Nothing that the stop has overruled starts a program before the next command."""
+    later = [c.began for c in story.changes(stop.ended, story.ended) if c.began > stop.began]
+    until = min(later, default=story.ended)
+    for run in story.runs:
+        is_late = run.began < until and run.ended > stop.ended + AFTERWARDS
+        if is_late and until > stop.ended + AFTERWARDS:
+            at = max(run.began, stop.ended)
+            yield Failure(5, "runs-after-stop", at, f"{run} runs after `stop` exited with 0")
+            return
