@@ -181,11 +181,15 @@ class Story:
         return is_whole and self.is_alone(command, afterwards) and period[1] <= self.ended
 
     def has_last_word(self, command: Command) -> bool:
-        """Like `is_undisturbed`, but earlier commands may still run, and nodes may be gone."""
+        """Like `is_undisturbed`, but earlier commands may still run, and nodes may be gone.
+
+        An earlier command that repeats its request may reach the cluster later.
+        """
         period = command.began, min(command.ended, self.ended)
         closed = self.closed_nodes(*period) - self.removed_nodes()
         is_whole = not closed and not self.has_broken_node(*period)
-        return is_whole and self.changes(*period)[-1] is command
+        *earlier, last = self.changes(*period)
+        return is_whole and last is command and not any(c.says("^Retrying") for c in earlier)
 
     def meets_restore(self, command: Command) -> bool:
         """Whether a command is refused because an earlier restore is at work on the data."""

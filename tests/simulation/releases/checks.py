@@ -147,7 +147,8 @@ def unfinished_releases(view: View, traefiks: Mapping[NodeID, Traefik]) -> Itera
         elif isinstance(record, Canary) and not record.has_ended:
             yield f"a canary of {record.app} is {record.phase}"
     for node, traefik in traefiks.items():
-        if any(name.startswith("new!") for name in traefik.routing.http.get("services", {})):
+        services = traefik.routing.http.get("services", {}) if view.node(node) else ()
+        if any(name.startswith("new!") for name in services):
             yield f"Traefik on {node} still splits requests"
     for rollout in view.all_keyed(AppRollout):
         yield from _half_done(view, rollout)
