@@ -25,6 +25,7 @@ from manager.orchestration.scheduler.volume_holds import (
     users_of,
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
+from manager.orchestration.slots.transitions import stop
 from manager.state.data_locks import awaited_work
 from manager.state.sidecars import linked_services
 from manager.state.stop_times import stop_time
@@ -313,9 +314,10 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
     # A task on a down node would keep running with the old copy when the node returns.
     stale = {task.id: task for task in users_of(view, hold.volumes, source)} if source else {}
     stale |= {t.id: t for service, _ in anonymous for t in view.tasks_of_service(service.id)}
+    why = "its service uses another copy of its volume"
     changes = (
         *moved,
-        *(_stop(task, now) for task in stale.values() if task.wanted and task.node_id),
+        *stop((task for task in stale.values() if task.node_id), why, now),
         *outdated_copies.recording(view, left),
         *(
             change
@@ -368,13 +370,6 @@ def _anonymous_names(
             names = {**record.names, **names}
         if names:
             yield service, names
-
-
-def _stop(task: Task, now: datetime) -> Change:
-    reason = "its service uses another copy of its volume"
-    return Update(
-        replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
-    )
 
 
 def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:

@@ -22,7 +22,6 @@ UNKEYED = {
 CREATORS = {
     "state/keyed_changes.py": "creates them for everyone else",
     "nodes/membership/cluster_init.py": "writes an empty store's first objects of all kinds",
-    "orchestration/tasks/image_first.py": "alters the `Create` of a task",
 }
 OTHER_WAITERS = {
     "operations/store_writer.py": "the writer of users' changes, whose wait has a time limit",

@@ -11,7 +11,10 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 MOST_LINES_OF_MODULE = 450
 MOST_LINES_OF_FUNCTION = 60
-LONGER_MODULES = {"manager/apps/verdict/verdict.py": 800}
+LONGER_MODULES = {
+    "manager/apps/verdict/verdict.py": 800,
+    "manager/orchestration/slots/transitions.py": 800,
+}
 """A reader should see all cases of these decisions together."""
 _NOT_CODE = {
     *(tokenize.COMMENT, tokenize.NL, tokenize.NEWLINE, tokenize.INDENT, tokenize.DEDENT),

@@ -16,11 +16,10 @@ from manager.orchestration.allocator import networks, node_subnets
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.nodes import constraint_enforcer
-from manager.orchestration.restarts import task_reaper, task_restarts
+from manager.orchestration.restarts import task_reaper
 from manager.orchestration.scheduler import schedule
-from manager.orchestration.services import replicated_mode
-from manager.orchestration.tasks.new_tasks import TaskMaker
-from manager.orchestration.updates import rolling_update
+from manager.orchestration.services import replicated_mode, rolling_update
+from manager.orchestration.slots import transitions
 from manager.state.serving import awaits_successor
 from manager.state.view import NodeTotals, View
 from manager.store.kv import KV
@@ -165,7 +164,9 @@ def _start(
         Group((Update(msgspec.structs.replace(task, desired_state=TaskState.RUNNING)),))
         for task in held
     )
-    return Decision(groups=eager) if eager else task_restarts.decide(view, key, now, ids)
+    return (
+        Decision(groups=eager) if eager else transitions.start_held_tasks(view, key, now, ids)
+    )
 
 
 def reap_what_lives(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -195,7 +196,7 @@ def one_too_many(view: View, key: str, now: datetime, ids: IdSource) -> Decision
 def keep_what_was_taken_back(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Keep all tasks of a slot, also those of cancelled versions."""
     decision = replicated_mode.decide(view, key, now, ids)
-    groups = tuple(group for group in decision.groups if group.reason != task_restarts.TOO_MANY)
+    groups = tuple(group for group in decision.groups if group.reason != transitions.TOO_MANY)
     return msgspec.structs.replace(decision, groups=groups)
 
 
@@ -204,8 +205,7 @@ def stop_what_fits(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
     for task in view.tasks_of_node(NodeID(key)):
         service = view.service(task.service_id)
         if task.wanted and task.status.state is TaskState.RUNNING and service is not None:
-            stop = TaskMaker(view, service, now, ids).stop(task, "out of spite")
-            return Decision(groups=(Group((stop,)),))
+            return Decision(groups=(Group(transitions.stop([task], "out of spite", now)),))
     return constraint_enforcer.decide(view, key, now, ids)
 
 
@@ -341,6 +341,5 @@ def stop_tasks_of_down_nodes(view: View, key: str, now: datetime, ids: IdSource)
     service = view.service(ServiceID(key))
     lost = [t for t in view.tasks_of_service(ServiceID(key)) if awaits_successor(view, t)]
     if service is None or not lost:
-        return task_restarts.decide(view, key, now, ids)
-    make = TaskMaker(view, service, now, ids)
-    return Decision(groups=tuple(Group((make.stop(task, "down"),)) for task in lost))
+        return transitions.start_held_tasks(view, key, now, ids)
+    return Decision(groups=tuple(Group(transitions.stop([task], "down", now)) for task in lost))

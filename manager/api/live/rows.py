@@ -2,10 +2,10 @@
 
 from manager.apps.api_views.app import service_status
 from manager.monitoring.problems.service_state import Standing, exit_code_of
+from manager.orchestration.services.rolling_update import next_deadline
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.orchestration.tasks.update_rules import rule_of
-from manager.orchestration.updates.rolling_update import next_deadline
 from manager.reboots.requests import why_needed
 from manager.reboots.status import reboot_state
 from manager.state.serving import is_down, shown_desired_state

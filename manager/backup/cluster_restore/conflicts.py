@@ -1,10 +1,12 @@
 """Resolves slot and IP address conflicts with the backup in favor of running tasks. Pure."""
 
 from collections.abc import Container, Iterator
+from datetime import datetime
 
 from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
+from manager.orchestration.slots.transitions import remove
 from manager.orchestration.tasks.slots import by_slot, slot_key_of
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
@@ -41,7 +43,9 @@ def free_slots_and_addresses(
             yield Update(replace(service, endpoint=replace(service.endpoint, virtual_ips=free)))
 
 
-def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iterator[Change]:
+def remove_surplus(
+    view: View, states: States, known: Container[TaskID], now: datetime
+) -> Iterator[Change]:
     """Scale down to the backup's replica count, preferring running and known tasks."""
 
     def rank(tasks: list[Task]) -> tuple[bool, bool]:
@@ -53,9 +57,7 @@ def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iter
             continue
         slots = by_slot(task for task in view.tasks_of_service(service.id) if task.wanted)
         for tasks in sorted(slots.values(), key=rank)[effective_replicas(view, service) :]:
-            for task in tasks:
-                reason = "the backup has fewer replicas"
-                yield Update(replace(task, desired_state=TaskState.REMOVE, reason=reason))
+            yield from remove(tasks, "the backup has fewer replicas", now)
 
 
 def _addresses(task: Task) -> set[tuple[str, str]]:

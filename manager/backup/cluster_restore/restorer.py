@@ -98,7 +98,7 @@ def steps(
         lambda view: adoption.forget_past_tasks(view, states),
         lambda view: adoption.adopt_tasks(view, states, now),
         lambda view: conflicts.free_slots_and_addresses(view, states, known),
-        lambda view: conflicts.remove_surplus(view, states, known),
+        lambda view: conflicts.remove_surplus(view, states, known, now),
         lambda view: volumes.follow_moves(view, states, now),
         lambda view: volumes.correct_claims(view, me, states),
         lambda view: anonymous_volumes.record_current(view, states, now),

@@ -27,9 +27,9 @@ from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.waking import waking
+from manager.orchestration.slots.transitions import Order, stop, successor
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.updates.rollback_target import has_working_tasks
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.lifecycle.early_exits import DEPENDENCY_START
@@ -310,7 +310,7 @@ class RestoreStart:
             return ()
         tools, reason = self._tools, "a service that it uses was restored"
         make = TaskMaker(self._view, service, tools.clock.now(), tools.operations.ids)
-        return make.stop(task, reason), make.create(slot_key_of(task), task, reason=reason)
+        return *stop([task], reason, make.now), successor(make, task, Order.STOP_FIRST, reason)
 
     def _filling(self, name: str) -> Sequence[Change]:
         """The restart policy may have given up on the replaced data."""

@@ -171,9 +171,6 @@ def _may_write(task: Task) -> bool:
     return bool(mounts_in(task.service_spec)) or task.desired_state is TaskState.REMOVE
 
 
-held_tasks = tasks_or_their_node | _held_neighbours
-
-
 @on_change_of(Task)
 def _prepared_first(event: Event, view: View) -> Iterable[str]:
     """Wake a service for each status of a task that is prepared first."""
@@ -205,6 +202,7 @@ def _frees_room(before: object, after: object) -> bool:
     return is_refused and is_prepared_first(after)
 
 
+held_tasks = tasks_or_their_node | _held_neighbours | _prepared_first
 prepared_task = tasks_or_their_node | _prepared_first | _freed_room
 
 

@@ -43,7 +43,6 @@ from manager.orchestration.replication import creation, restored, roles, upkeep,
 from manager.orchestration.restarts import (
     stalled_starts,
     task_reaper,
-    task_restarts,
     unhealthy_members,
 )
 from manager.orchestration.scheduler import (
@@ -62,23 +61,24 @@ from manager.orchestration.services import (
     cron_jobs,
     first_start_records,
     global_mode,
+    image_first,
+    in_place,
     job_modes,
     one_off_tasks,
     owned_records,
     replicated_mode,
+    rolling_update,
     scale_records,
     service_removal,
     stopped_services,
     uptimes,
 )
-from manager.orchestration.tasks import image_first, standby
+from manager.orchestration.slots import transitions
 from manager.orchestration.updates import (
     app_rollbacks,
     canary_ends,
-    in_place,
     journal_entries,
     rolled_back_images,
-    rolling_update,
 )
 
 TABLE: tuple[Row, ...] = (
@@ -190,9 +190,6 @@ TABLE: tuple[Row, ...] = (
         stalled_starts.decide,
     ),
     Row(
-        "standby", service_rules.tasks_or_their_node, service_rules.all_services, standby.decide
-    ),
-    Row(
         "app rollbacks",
         service_rules.updated_service,
         service_rules.all_services,
@@ -234,7 +231,7 @@ TABLE: tuple[Row, ...] = (
         "start",
         service_rules.held_tasks,
         service_rules.all_services,
-        task_restarts.decide,
+        transitions.start_held_tasks,
         UPDATE_MESSAGE,
     ),
     Row("unhealthy members", member_rules.health, member_rules.apps, unhealthy_members.decide),

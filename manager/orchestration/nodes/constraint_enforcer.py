@@ -9,8 +9,8 @@ current constraints, outdated tasks against their own.
 from collections.abc import Iterable
 from datetime import datetime
 
+from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks import constraint_waivers
-from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, creation_order
@@ -33,6 +33,7 @@ RESOURCES_REASON = "assigned node no longer has the reserved resources"
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Stop the tasks of one node that no longer fit on it."""
+    del ids
     node = view.node(NodeID(key))
     groups = [
         Group((change,), "waiver ended")
@@ -45,10 +46,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     ):
         return Decision(groups=tuple(groups)) if groups else NOTHING
     for task, reason in misfits(view, node):
-        service = view.service(task.service_id)
-        if service is not None:
-            stop = TaskMaker(view, service, now, ids).stop(task, reason)
-            groups.append(Group((stop,), reason=reason))
+        if view.service(task.service_id) is not None:
+            groups.append(Group(stop([task], reason, now), reason))
     return Decision(groups=tuple(groups)) if groups else NOTHING
 
 

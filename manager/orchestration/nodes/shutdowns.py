@@ -4,11 +4,11 @@ Both deciders are keyed by node. `follow_machine` runs before the deciders that 
 and `advance` after the scheduler, so that it sees the moves that have begun.
 """
 
-from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import stopping
 from manager.state.keyed_changes import put
@@ -150,10 +150,11 @@ def _wind_down(
     ends = [_end_of_grace(view, task) for task in slow if _has_long_grace(task)]
     release_at = max([began_at + RELEASE_AFTER, *ends])
     is_swapping = bool(ends) and _is_swapping(view, node)  # which follows the task's end
+    why = Why.SHUTTING_DOWN(node.name).text
     if now < release_at and (others or is_swapping or any(map(_is_ending, tasks))):
-        decision = _entering(record, Stage.STOPPING, now, *_stops(others, node, now))
+        decision = _entering(record, Stage.STOPPING, now, *stop(others, why, now))
         return replace(decision, wake_at=release_at)
-    return _entering(record, Stage.RELEASED, now, *_stops(serving, node, now))
+    return _entering(record, Stage.RELEASED, now, *stop(serving, why, now))
 
 
 def _has_other_node(view: View, node: Node) -> bool:
@@ -214,17 +215,9 @@ def _is_proxy(task: Task) -> bool:
     return is_proxy(task.service_spec.name, task.spec.container_spec)
 
 
-def _stops(tasks: list[Task], node: Node, now: datetime) -> Iterator[Update]:
-    reason = Why.SHUTTING_DOWN(node.name).text
-    for task in tasks:
-        yield Update(
-            replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
-        )
-
-
 def _entering(record: NodeShutdown, stage: Stage, now: datetime, *stops: Update) -> Decision:
     """A group for each task: all of a node's tasks may not fit into one transaction."""
-    groups = [Group((stop,), "its node is shutting down") for stop in stops]
+    groups = [Group((change,), "its node is shutting down") for change in stops]
     if stage is not record.stage:
         entered = Update(replace(record, stage=stage, updated_at=now))
         groups.append(Group((entered,), f"shutdown: {stage}"))

@@ -3,8 +3,6 @@
 from collections.abc import Iterator
 from datetime import datetime
 
-from msgspec.structs import replace
-
 from manager.orchestration.replication.changes import moved_claims
 from manager.orchestration.replication.nodes import is_down
 from manager.orchestration.scheduler.replicated_volumes import (
@@ -14,8 +12,9 @@ from manager.orchestration.scheduler.replicated_volumes import (
 )
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.orchestration.scheduler.volume_nodes import replication_of
+from manager.orchestration.slots.transitions import stop
 from manager.state.view import View, is_confirmed
-from shoal.model.changes import Decision, Delete, Group, Update
+from shoal.model.changes import Decision, Delete, Group
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
 from shoal.model.replication.history import ChosenCopy
@@ -45,10 +44,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task, node in _assigned_tasks(view) if volumes else ():
         mounted = replicated(view, mounted_volumes(view, task, node))
         if why := next(filter(None, (_why_stop(view, v, node) for v in mounted)), ""):
-            stopped = replace(
-                task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=why
-            )
-            groups.append(Group((Update(stopped),), why))
+            groups.append(Group(stop([task], why, now), why))
     moves = (moved_claims(view, volume, volume.record.primary) for volume in volumes)
     groups += [Group(tuple(move), "claims follow the primary") for move in moves if move]
     return Decision(groups=tuple(groups))

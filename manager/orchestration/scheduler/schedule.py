@@ -29,6 +29,7 @@ from manager.orchestration.scheduler.volume_hosts import (
     pinned_volumes,
     why_volume_is_busy,
 )
+from manager.orchestration.slots.transitions import stop
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
@@ -502,12 +503,7 @@ class SchedulingPass:
         lost = self._view.task(task.replaces) if task.replaces is not None else None
         node = self._view.node(lost.node_id) if lost and lost.node_id else None
         if lost is not None and node is not None and awaits_successor(self._view, lost):
-            reason = f"node {node.name} is down"
-            yield Update(
-                msgspec.structs.replace(
-                    lost, desired_state=TaskState.SHUTDOWN, updated_at=self._now, reason=reason
-                )
-            )
+            yield from stop([lost], f"node {node.name} is down", self._now)
 
     def _keep_pending(self, task: Task, why: StoredCause) -> Iterable[Group]:
         return keep_pending([task], why, self._now)

@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.slots.transitions import stop
 from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
@@ -92,11 +93,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     # COMPAT(peer 0.1): A leader of 0.1 ignores holds, and has started a task.
     if users and hold.stopped:
         return Decision(groups=(Group((Delete(hold),), "the hold was broken"),))
-    changes = [
-        Update(replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason))
-        for task in users
-        if task.wanted
-    ]
+    changes = list(stop(users, reason, now))
     if not users and not hold.stopped:
         changes.append(Update(replace(hold, stopped=True)))
     return Decision(groups=tuple(Group((change,), reason) for change in changes), wake_at=until)

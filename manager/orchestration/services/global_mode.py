@@ -9,8 +9,8 @@ still runs when the node returns.
 from collections.abc import Sequence
 from datetime import datetime
 
-from manager.orchestration.restarts.task_restarts import heal
 from manager.orchestration.services import one_shots
+from manager.orchestration.slots.transitions import advance, fill, stop
 from manager.orchestration.tasks import constraint_waivers
 from manager.orchestration.tasks.global_nodes import (
     constraints_of,
@@ -21,7 +21,7 @@ from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, is_finished
 from manager.state.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
 from manager.state.view import View, is_stopped
-from shoal.model.changes import NOTHING, Change, Decision, Group
+from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.nodes.platforms import platform_name, platform_of
@@ -53,7 +53,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             groups.extend(_for_node(make, node, tasks, constraints))
     for tasks in tasks_by_slot.values():  # the remaining slots belong to removed nodes
         groups.extend(stop_wanted(make, tasks, "its node was removed"))
-    return Decision(groups=tuple(groups)) if groups else NOTHING
+    return Decision(groups=tuple(groups), wake_at=make.wake_at)
 
 
 def _for_node(
@@ -72,11 +72,10 @@ def _for_node(
         return stop_wanted(make, tasks, "node is drained")
     slot_key: SlotKey = (0, str(node.id))
     if any(task.wanted for task in tasks):
-        return heal(make, slot_key, tasks)
+        return advance(make, tasks)
     is_over = is_finished(make.view, tasks) and not was_stopped_while_unhealthy(tasks[-1])
     if takes_tasks_now(make.view, node) and not is_over:
-        created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
-        return [Group((created,), reason="a task for the node")]
+        return fill(make, slot_key, tasks, "wanted on each node")
     return []
 
 
@@ -98,7 +97,5 @@ def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
 
 def stop_wanted(make: TaskMaker, tasks: Sequence[Task], reason: str) -> list[Group]:
     """Stop all of these tasks whose desired state is still to run."""
-    changes: tuple[Change, ...] = tuple(
-        make.stop(task, reason) for task in tasks if task.wanted
-    )
+    changes = stop(tasks, reason, make.now)
     return [Group(changes, reason=reason)] if changes else []

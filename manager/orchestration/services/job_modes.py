@@ -8,9 +8,8 @@ an earlier iteration are removed. Called when the service, its tasks or a node c
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.restarts.lost_tasks import next_report_deadline
-from manager.orchestration.restarts.task_restarts import heal
 from manager.orchestration.services.global_mode import stop_wanted
+from manager.orchestration.slots.transitions import advance, fill, remove, stop
 from manager.orchestration.tasks.global_nodes import (
     constraints_of,
     excluded_by_platform,
@@ -20,7 +19,7 @@ from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
 from manager.state.start_failures import is_blamed_on_node
 from manager.state.view import View, is_stopped
-from shoal.model.changes import NOTHING, Change, Decision, Group
+from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.defaults import Mode, job_schedule, job_size, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Task
@@ -45,7 +44,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     iteration = iteration_of(service)
     tasks = view.tasks_of_service(service.id)
     groups = [
-        Group((make.remove(task, "an earlier iteration"),), reason="a new iteration began")
+        Group(remove([task], "an earlier iteration", now), reason="a new iteration began")
         for task in tasks
         if task.job_iteration != iteration and not _completed(task) and task.wanted
     ]
@@ -54,8 +53,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         groups.extend(_replicated(make, tasks_by_slot))
     else:
         groups.extend(_global(make, tasks_by_slot))
-    wake_at = next_report_deadline(make, tasks_by_slot.values())
-    return Decision(groups=tuple(groups), wake_at=wake_at)
+    return Decision(groups=tuple(groups), wake_at=make.wake_at)
 
 
 def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
@@ -72,23 +70,15 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
             yield from _stop_rest(make, tasks)
         elif any(task.wanted for task in tasks):
             active += 1
-            yield from heal(make, slot_key, tasks)
+            yield from advance(make, tasks)
         else:
             free.append(slot_key)
     for slot_key in free[: max(size.concurrent - active, 0)]:
-        before = make.predecessor(tasks_by_slot.get(slot_key, ()))
-        yield Group(
-            (make.create(slot_key, before, reason="wanted by the job"),), reason="job slot"
-        )
+        yield from fill(make, slot_key, tasks_by_slot.get(slot_key, ()), "wanted by the job")
     for slot_key, tasks in tasks_by_slot.items():
-        if slot_key[0] > size.completions:
-            changes: tuple[Change, ...] = tuple(
-                make.remove(task, "its slot is not wanted any more")
-                for task in tasks
-                if task.desired_state < TaskState.REMOVE
-            )
-            if changes:
-                yield Group(changes, reason="the job was made smaller")
+        surplus = tasks if slot_key[0] > size.completions else ()
+        if changes := remove(surplus, "its slot is not wanted any more", make.now):
+            yield Group(changes, reason="the job was made smaller")
 
 
 def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
@@ -105,30 +95,22 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
             waiting = [task for task in tasks if task.status.state < TaskState.ASSIGNED]
             yield from stop_wanted(make, waiting, "image is not made for the node")
         elif any(task.wanted for task in tasks):
-            yield from heal(make, slot_key, tasks)
+            yield from advance(make, tasks)
         elif (
             takes_tasks_now(make.view, node)
             and constraints is not None
             and first_unmet(constraints, node) is None
         ):
-            before = make.predecessor(tasks)
-            yield Group(
-                (make.create(slot_key, before, reason="wanted by the job"),), "job on a node"
-            )
+            yield from fill(make, slot_key, tasks, "wanted by the job")
     for slot_key, tasks in tasks_by_slot.items():
         removed = make.view.node(NodeID(slot_key[1])) is None
         if removed and not any(_completed(task) for task in tasks):
-            yield from heal(make, slot_key, tasks)
+            yield from advance(make, tasks)
 
 
 def _stop_rest(make: TaskMaker, tasks: Sequence[Task]) -> Iterable[Group]:
     """Stop the remaining tasks of a finished slot, except the completed one."""
-    changes: tuple[Change, ...] = tuple(
-        make.stop(task, "its slot is done")
-        for task in tasks
-        if task.wanted and not _completed(task)
-    )
-    if changes:
+    if changes := stop((t for t in tasks if not _completed(t)), "its slot is done", make.now):
         yield Group(changes, reason="the slot is done")
 
 

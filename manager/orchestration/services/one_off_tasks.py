@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import why_it_must_leave
 from manager.state.view import View
@@ -56,7 +57,7 @@ def _next_step(make: TaskMaker, record: OneOff, task: Task | None) -> tuple[Chan
     if task is None or task.ended or not task.wanted:
         return ()
     if why := why_it_must_leave(make.view, task):
-        return (make.stop(task, why),)
+        return stop([task], why, make.now)
     if record.may_start and task.desired_state is TaskState.READY:
         started = replace(
             task, desired_state=TaskState.COMPLETE, start_after=None, updated_at=make.now

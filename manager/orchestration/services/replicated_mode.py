@@ -10,21 +10,19 @@ import sys
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.restarts.lost_tasks import next_report_deadline
-from manager.orchestration.restarts.task_restarts import heal
 from manager.orchestration.services import one_shots
 from manager.orchestration.services.stopped_services import stop_slots
+from manager.orchestration.slots.transitions import advance, fill, remove
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
-from manager.state.replicas import effective_replicas, is_asleep, may_sleep
+from manager.state.replicas import effective_replicas, is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, is_stopped
-from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.defaults import Mode, mode_of, moves_start_first
+from shoal.model.changes import NOTHING, Decision, Group
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Task
-from shoal.model.states import TaskState
 
 ASLEEP = "its service is asleep"
 
@@ -62,7 +60,7 @@ def decide(
     groups: list[Group] = []
     for slot_key, tasks in occupied.items():
         if slot_key not in removed:
-            groups.extend(heal(make, slot_key, tasks))
+            groups.extend(advance(make, tasks))
     groups.extend(_fill(make, tasks_by_slot, occupied, min(replicas - len(occupied), most_new)))
     free = [
         slot_key
@@ -70,16 +68,13 @@ def decide(
         if slot_key not in occupied and slot_key[0] > replicas
     ]
     groups.extend(_remove_slots(make, tasks_by_slot, (*removed, *free)))
-    wake_at = next_report_deadline(make, tasks_by_slot.values())
-    return Decision(groups=tuple(groups), wake_at=wake_at)
+    return Decision(groups=tuple(groups), wake_at=make.wake_at)
 
 
 def _fill(
     make: TaskMaker, tasks_by_slot: TasksBySlot, occupied: TasksBySlot, count: int
 ) -> Iterable[Group]:
     """Create tasks in the lowest free slots."""
-    # A request that arrives just after the service fell asleep need not wait for the old task.
-    overlaps = may_sleep(make.view, make.service) and moves_start_first(make.service.spec)
     number = 0
     while count > 0:
         number += 1
@@ -87,11 +82,9 @@ def _fill(
         if slot_key in occupied:
             continue
         count -= 1
-        before = make.predecessor(tasks_by_slot.get(slot_key, ()))
-        created = make.create(
-            slot_key, before, start_first=overlaps, reason="wanted by the service"
+        yield from fill(
+            make, slot_key, tasks_by_slot.get(slot_key, ()), "wanted by the service"
         )
-        yield Group((created,), reason="fill a slot")
 
 
 def _remove_slots(
@@ -99,12 +92,9 @@ def _remove_slots(
 ) -> Iterable[Group]:
     """Remove every task of these slots."""
     for slot_key in slot_keys:
-        changes: tuple[Change, ...] = tuple(
-            make.remove(task, "its slot is not wanted any more")
-            for task in tasks_by_slot[slot_key]
-            if task.desired_state < TaskState.REMOVE
-        )
-        if changes:
+        if changes := remove(
+            tasks_by_slot[slot_key], "its slot is not wanted any more", make.now
+        ):
             yield Group(changes, reason="scale down")
 
 

@@ -5,12 +5,10 @@ Called when a service is deleted. The reaper deletes the tasks once they have st
 
 from datetime import datetime
 
-import msgspec
-
+from manager.orchestration.slots.transitions import remove
 from manager.state.view import View
-from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.ids import IdSource, ServiceID
-from shoal.model.states import TaskState
 
 REASON = "its service was removed"
 
@@ -21,18 +19,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     service = ServiceID(key)
     if view.service(service) is not None:
         return NOTHING
-    groups = tuple(
-        Group(
-            (
-                Update(
-                    msgspec.structs.replace(
-                        task, desired_state=TaskState.REMOVE, updated_at=now, reason=REASON
-                    )
-                ),
-            ),
-            reason=REASON,
-        )
-        for task in view.tasks_of_service(service)
-        if task.desired_state < TaskState.REMOVE
-    )
+    removals = remove(view.tasks_of_service(service), REASON, now)
+    groups = tuple(Group((change,), REASON) for change in removals)
     return Decision(groups=groups) if groups else NOTHING

@@ -7,6 +7,7 @@ and ports stay as they are.
 from collections.abc import Iterator
 from datetime import datetime
 
+from manager.orchestration.slots.transitions import remove, stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import by_slot, is_finished
 from manager.state.view import View, is_stopped
@@ -39,8 +40,8 @@ def stop_slots(make: TaskMaker, reason: str) -> Iterator[Group]:
             continue  # a start must not repeat a completed job
         if is_finished(make.view, kept) and not job_schedule(service.spec):
             # Its restart policy has given up. A start fills the slot only if it is empty.
-            changes = tuple(make.remove(task, reason) for task in kept)
+            changes = remove(kept, reason, make.now)
         else:
-            changes = tuple(make.stop(task, reason) for task in kept if task.wanted)
+            changes = stop(kept, reason, make.now)
         if changes:
             yield Group(changes, reason)

@@ -1,4 +1,4 @@
-"""Creates tasks and marks them to stop or be removed, for modes, restarts and updates. Pure."""
+"""Builds new tasks for the transitions of a slot. Pure."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -9,7 +9,7 @@ from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, stopping, unreachable
 from manager.state.lifecycle.job_runs import awaited_run
 from manager.state.view import View
-from shoal.model.changes import Create, Update
+from shoal.model.changes import Create
 from shoal.model.defaults import is_job, mounts_in
 from shoal.model.ids import IdSource, NodeID, TaskID
 from shoal.model.ingress.traefik_source import is_proxy
@@ -26,6 +26,18 @@ class TaskMaker(msgspec.Struct, frozen=True):
     now: datetime
     ids: IdSource
     compared: dict[int, tuple[bool, bool]] = msgspec.field(default_factory=dict)
+    wakes: list[datetime] = msgspec.field(default_factory=list)
+
+    @property
+    def wake_at(self) -> datetime | None:
+        """The earliest time that the decision waits for."""
+        return min(self.wakes, default=None)
+
+    def has_passed(self, time: datetime) -> bool:
+        """Whether the time has come. If not, the decision has to be repeated then."""
+        if time > self.now:
+            self.wakes.append(time)
+        return time <= self.now
 
     def is_outdated(self, task: Task) -> bool:
         """Whether the task must be replaced because the service's spec changed."""
@@ -37,6 +49,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         replaces: Task | None = None,
         *,
         start_first: bool = False,
+        is_held: bool = False,
         delay: timedelta = timedelta(),
         reason: str = "",
     ) -> Create:
@@ -46,11 +59,12 @@ class TaskMaker(msgspec.Struct, frozen=True):
             slot_key: the slot.
             replaces: the old task; the new one starts only after it has stopped.
             start_first: do not wait: the old task is stopped once the new one runs.
+            is_held: the new task is only prepared, even if it has nothing to wait for.
             delay: how long to wait at least before the new task starts.
             reason: why the task is created.
         """
         waits = replaces is not None and not start_first and self._must_stop(replaces)
-        held = waits or delay > timedelta()
+        held = is_held or waits or delay > timedelta()
         spec = self.service.spec
         task = Task(
             id=TaskID(self.ids.new()),
@@ -72,14 +86,6 @@ class TaskMaker(msgspec.Struct, frozen=True):
         if awaited_run(self.view, task) is not None:
             task = msgspec.structs.replace(task, desired_state=TaskState.READY)
         return Create(task)
-
-    def stop(self, task: Task, reason: str) -> Update:
-        """Set the desired state so that the task stops; it is kept as history."""
-        return self._with_desired_state(task, TaskState.SHUTDOWN, reason)
-
-    def remove(self, task: Task, reason: str) -> Update:
-        """Set the desired state so that the task stops and is then deleted."""
-        return self._with_desired_state(task, TaskState.REMOVE, reason)
 
     def predecessor(self, tasks: Sequence[Task]) -> Task | None:
         """Return the slot's task that is still stopping, which a new task has to wait for."""
@@ -115,15 +121,6 @@ class TaskMaker(msgspec.Struct, frozen=True):
     def _must_stop(self, task: Task) -> bool:
         started = task.status.state >= TaskState.ASSIGNED and not task.ended
         return started and not unreachable(self.view, task)
-
-    def _with_desired_state(self, task: Task, state: TaskState, reason: str) -> Update:
-        changed = msgspec.structs.replace(
-            task,
-            desired_state=max(task.desired_state, state),
-            updated_at=self.now,
-            reason=reason,
-        )
-        return Update(changed)
 
 
 def end_of_delay(task: Task, now: datetime) -> datetime:

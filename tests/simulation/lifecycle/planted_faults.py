@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from manager.apps.rollout.reporting.progress import ProgressLines
 from manager.apps.rollout.service_decider import ServiceDecider
 from manager.dispatcher.assignments import builder, task_rules
-from manager.orchestration.updates import rolling_update
+from manager.orchestration.services import rolling_update
+from manager.orchestration.slots import transitions
 from shoal.common.deploy_checks import answers
 from tests.simulation.lifecycle.histories import SITE, WIKI, Script
 from tests.simulation.lifecycle.owner import Owner
@@ -37,7 +38,8 @@ def accept_any_response(patch: pytest.MonkeyPatch) -> None:
 
 
 def stop_old_task_first(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(rolling_update, "starts_first", lambda *_: False)
+    for module in (rolling_update, transitions):
+        patch.setattr(module, "starts_first", lambda *_: False)
 
 
 def route_to_closed_ports(patch: pytest.MonkeyPatch) -> None:

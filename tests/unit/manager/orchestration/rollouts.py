@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.orchestration.updates import rolling_update
+from manager.orchestration.services import rolling_update
 from shoal.model.changes import Decision
 from shoal.model.ids import ServiceID
 from shoal.model.objects import (

@@ -9,8 +9,7 @@ from manager.backup.cluster_restore.restorer import steps
 from manager.backup.cluster_restore.volumes import lost_disk
 from manager.dispatcher.assignments.builder import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
-from manager.orchestration.services import job_modes, replicated_mode
-from manager.orchestration.updates import rolling_update
+from manager.orchestration.services import job_modes, replicated_mode, rolling_update
 from manager.state.view import is_confirmed, is_returning
 from manager.store.tables import Tables
 from shoal.model.api.volume_transfer import VolumeHold

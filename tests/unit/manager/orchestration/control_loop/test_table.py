@@ -118,7 +118,6 @@ def test_task_wakes_its_service_only_on_relevant_changes() -> None:
     modes = {"replicated", "global", "jobs", "timetable"}
     assert modes | {
         "uptimes",
-        "standby",
         "app rollbacks",
         "update",
         "image first",

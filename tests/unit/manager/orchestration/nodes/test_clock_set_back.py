@@ -1,7 +1,7 @@
 """Delays that started while the clock was a day ahead do not last a day."""
 
 from manager.orchestration.nodes import node_health
-from manager.orchestration.restarts import task_restarts
+from manager.orchestration.slots.transitions import start_held_tasks
 from shoal.model.states import NodeState, TaskState
 from tests.builders import Ids, at, make_node, make_service, make_task, settle, tables
 from tests.unit.manager.orchestration.rollouts import Rollout, config
@@ -22,8 +22,8 @@ def test_task_is_restarted_after_clock_is_set_back() -> None:
         "t1", service, state=held, desired_state=held, created=DAY, start_after=at(DAY + 5)
     )
     view = tables(service, task)
-    assert not task_restarts.decide(view, "s1", at(DAY - 1), Ids()).groups
-    assert task_restarts.decide(view, "s1", at(0), Ids()).groups
+    assert not start_held_tasks(view, "s1", at(DAY - 1), Ids()).groups
+    assert start_held_tasks(view, "s1", at(0), Ids()).groups
 
 
 def test_lost_node_is_marked_down_after_clock_is_set_back() -> None:

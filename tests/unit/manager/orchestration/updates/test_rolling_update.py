@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.updates import rolling_update
+from manager.orchestration.services import rolling_update
 from manager.store.tables import Tables
 from shoal.model.changes import NOTHING
 from shoal.model.ids import ServiceID

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.restarts import task_restarts as restart
+from manager.orchestration.slots import transitions
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
 from shoal.model.changes import NOTHING, Decision
@@ -64,7 +64,7 @@ def heal(
     view = tables(service, *tasks, *(nodes or (make_node("n1"), make_node("n2"))))
     slot = by_slot(tasks)[slot_key]
     make = TaskMaker(view, service, at(100), Ids())
-    return Decision(groups=tuple(restart.heal(make, slot_key, slot)))
+    return Decision(groups=tuple(transitions.advance(make, slot)))
 
 
 def old(task: Task) -> Task:
@@ -393,7 +393,9 @@ def test_rolled_back_version_does_not_affect_restarts() -> None:
 
 
 def start(*objects: Task | Node | Service, now: float = 10) -> Decision:
-    return restart.decide(tables(*objects), ServiceID("s1"), at(now), Ids())
+    return transitions.start_held_tasks(
+        tables(make_service(), *objects), ServiceID("s1"), at(now), Ids()
+    )
 
 
 def held(**more: object) -> Task:

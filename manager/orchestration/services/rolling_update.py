@@ -16,15 +16,17 @@ an entry whose task was never created is dropped later.
 from collections.abc import Sequence
 from datetime import datetime
 from functools import partial
+from itertools import islice
 
 import msgspec
 
+from manager.orchestration.services.slot_monitor import SlotMonitor, deadline_of
+from manager.orchestration.slots.transitions import stop, update_slot
 from manager.orchestration.tasks.global_nodes import (
     constraints_of,
     excluded_by_platform,
     takes_tasks_now,
 )
-from manager.orchestration.tasks.image_first import can_keep, create_beside
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import waiting_of
 from manager.orchestration.tasks.slots import (
@@ -51,7 +53,6 @@ from manager.orchestration.updates.rollback_target import (
     has_working_tasks,
     is_on_trial,
 )
-from manager.orchestration.updates.slot_monitor import SlotMonitor, deadline_of
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, is_stopped
@@ -339,49 +340,13 @@ class _Step:
             slots += (
                 UpdatedSlot(task=t.id, begun_at=self._now) for t in retries if not t.ended
             )
-        groups: list[Group] = []
-        for slot_key, tasks in ranked[: max(room, 0)]:
-            task, group = self._replace(slot_key, tasks)
-            slots.append(UpdatedSlot(task=task, begun_at=self._now))
-            groups.append(group)
-        return tuple(slots), groups
-
-    def _replace(self, slot_key: SlotKey, tasks: Sequence[Task]) -> tuple[TaskID, Group]:
-        """Create a slot's new task and stop the old ones, keeping one that runs if possible."""
-        wanted = [task for task in tasks if task.wanted]
-        running = [task for task in wanted if task.status.state is TaskState.RUNNING]
-        start_first = starts_first(self._make.view, self._service, slot_key)
-        keeps_one = running and (start_first or can_keep(self._make.view, running[-1]))
-        kept = running[-1] if keeps_one else None
-        changes: list[Change] = [
-            self._make.stop(task, "replaced by an update")
-            for task in wanted
-            if task is not kept
-        ]
-        if kept is not None and not start_first:
-            created = create_beside(self._make, slot_key, kept)
-        elif kept is not None:
-            reason = Why.AT_ONCE().text if self._is_at_once else "update"
-            created = self._make.create(slot_key, kept, start_first=True, reason=reason)
-        else:
-            alive = [task for task in wanted if not task.ended]
-            before = (
-                self._make.task_to_wait_for(alive[-1])
-                if alive
-                else self._make.predecessor(tasks)
-            )
-            if running:
-                before = running[-1]
-            created = self._make.create(slot_key, before, reason="update")
-        # Start-first stops them only because none is running; the commit rechecks that.
-        unreported = tuple(task.id for task in wanted) if start_first and not running else ()
-        group = Group(
-            (*changes, created),
-            reason="update a slot",
-            unchanged_objects=(self._service.id,),
-            unchanged_statuses=unreported,
+        begun = (
+            update_slot(self._make, tasks, at_once=self._is_at_once) for _, tasks in ranked
         )
-        return TaskID(created.object.id), group
+        groups = list(islice(filter(None, begun), max(room, 0)))
+        created = (TaskID(group.changes[-1].object.id) for group in groups)
+        slots += (UpdatedSlot(task=task, begun_at=self._now) for task in created)
+        return tuple(slots), groups
 
     # -- completion ----
 
@@ -389,7 +354,7 @@ class _Step:
         """Stop the old tasks that drained nodes have kept for successors without a node."""
         view, slots = self._make.view, {task.slot for task in self._waiting.tasks if task.slot}
         return [
-            Group((self._make.stop(task, why),), why, unchanged_objects=(self._service.id,))
+            Group(stop([task], why, self._now), why, unchanged_objects=(self._service.id,))
             for task in view.tasks_of_service(self._service.id)
             if task.slot in slots and task.wanted and self._make.is_outdated(task)
             if not is_on_down_node(view, task) and (why := why_it_must_leave(view, task))

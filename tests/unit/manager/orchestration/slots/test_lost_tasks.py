@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.api.engine.wire.tasks import task_json
 from manager.operations.list_filters import list_tasks
-from manager.orchestration.restarts.lost_tasks import REPORT_TIME
+from manager.orchestration.slots.transitions import REPORT_TIME
 from manager.state.serving import count_tasks
 from shoal.common.engine_http.query import Filters
 from shoal.model.ids import NodeID, ServiceID, TaskID

@@ -10,7 +10,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.tasks.image_first import can_keep, create_beside
+from manager.orchestration.slots.transitions import (
+    Order,
+    can_keep,
+    remove,
+)
+from manager.orchestration.slots.transitions import successor as successor_of
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
@@ -66,7 +71,9 @@ def _stop_first_successor(make: TaskMaker, task: Task) -> Task | None:
     is_update = make.is_outdated(old) and not make.is_outdated(task)
     if not (is_update and can_keep(view, old) and starts_first(view, make.service, slot_key)):
         return None
-    created = create_beside(make, slot_key, old, end_of_delay(task, make.now) - make.now)
+    created = successor_of(
+        make, old, Order.PREPARE_FIRST, delay=end_of_delay(task, make.now) - make.now
+    )
     assert isinstance(created.object, Task)  # noqa: S101 - narrows the type of a change
     return created.object
 
@@ -82,7 +89,7 @@ def _exchange(make: TaskMaker, task: Task, successor: Task) -> Group:
         progress = replace(progress, slots=slots)
     changes = (
         Update(replace(service, update=progress, updated_at=make.now)),
-        make.remove(task, "it does not fit beside the old task"),
+        *remove([task], "it does not fit beside the old task", make.now),
         Create(successor),
     )
     return Group(changes, reason="only stop-first can work", unchanged_statuses=(task.id,))

@@ -1,0 +1,526 @@
+"""The transitions of a slot: which task is created, started and stopped, and when. Pure.
+
+Only this module tells a task to stop. The service's mode calls `advance` for each slot that it
+keeps, and `fill` for each that it adds. The updater calls `update_slot` for the slots that it
+has chosen. `start_held_tasks` is a decider of its own, which runs after both.
+
+    state        cause                       what happens
+    Empty        vacancy                     a new task
+    Ended        crash                       a new task after the restart delay, if the restart
+                                             policy allows it; otherwise the slot is finished
+    Starting     update, or it must move     it stops, and a new task follows
+                 it is held, and is due      it starts, once the old task has stopped
+    Steady       update, or it must move     a successor, in the order that `_order` gives
+                 its successor has failed    another one, if the restart policy allows it
+    Preparing    `new` is prepared           `old` stops, and the slot is Starting
+    Overlapping  `new` runs                  `old` is surplus
+    StandingBy   `new` has run for 4 s       `old` stops; if `new` ends first, it serves again
+    Lost         it has no successor         a successor; `old` is surplus once that runs
+    Returned     2 s after the return        `new` stops
+    any          a surplus task              it stops
+    any          `stop`, `remove`            the tasks stop, whether or not others can start
+
+A task moves whatever its restart policy says.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+from enum import Enum, auto
+
+from msgspec.structs import replace
+
+from manager.orchestration.slots.holds import Cause, is_held
+from manager.orchestration.slots.states import (
+    Ended,
+    Lost,
+    Returned,
+    Slot,
+    StandingBy,
+    Starting,
+    Steady,
+    is_running,
+    slot_of,
+)
+from manager.orchestration.tasks.clock_skew import is_in_future, last_change_of
+from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay, final_desired_state
+from manager.orchestration.tasks.slots import (
+    SlotKey,
+    is_finished,
+    slot_key_of,
+    stopping,
+    unreachable,
+    why_it_must_leave,
+)
+from manager.orchestration.tasks.update_rules import starts_first
+from manager.orchestration.updates.app_rollbacks import backoff, is_restoring
+from manager.state.capabilities import has_capability, managers_have
+from manager.state.lifecycle.job_runs import awaited_run
+from manager.state.lifecycle.restart_policy import (
+    ended_by_itself,
+    ended_with_owner,
+    may_restart,
+)
+from manager.state.replicas import may_sleep
+from manager.state.sidecars import why_owner_is_gone
+from manager.state.slot_marks import is_prepared_first, kept_predecessor, stands_by
+from manager.state.start_failures import is_blamed_on_node, start_error
+from manager.state.stop_times import stop_limit
+from manager.state.view import View, creation_order, has_claimed_anonymous_volume
+from manager.state.writer_handover import former_writer, inherits_data
+from shoal.model.capabilities import Capability
+from shoal.model.changes import NOTHING, Change, Create, Decision, Group, Update
+from shoal.model.defaults import DEFAULT_MONITOR, moves_start_first, restart_rule
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import Node, Task
+from shoal.model.services.rebalancing import TaskMoves
+from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import Why, ended_with_host
+
+REPORT_TIME = timedelta(seconds=2)
+"""How long an agent may take after connecting to report its ended tasks."""
+STANDBY = DEFAULT_MONITOR - timedelta(seconds=1)
+"""Leaves the old tasks a second to stop before the update completes."""
+TOO_MANY = "one task too many in its slot"
+_UPDATED = "replaced by an update"
+_AT_ONCE = timedelta()
+
+
+class Order(Enum):
+    """When a task stops that gets a successor."""
+
+    START_FIRST = auto()
+    """When the successor runs."""
+    PREPARE_FIRST = auto()
+    """When the successor has a node and its images. A failed pull leaves the task running."""
+    STOP_FIRST = auto()
+    """At once."""
+
+
+# -- the table ----
+
+
+def advance(make: TaskMaker, tasks: Sequence[Task]) -> list[Group]:
+    """Return the changes, if any, that keep a slot running. It may set `make.wake_at`."""
+    if _is_at_rest(make.view, tasks):
+        return []
+    slot = slot_of(make.view, tasks, make.is_outdated)
+    steps = [Group(_stop_surplus(make, slot), TOO_MANY), _transition(make, slot)]
+    changed = {change.object.id for step in steps for change in step.changes}
+    if not isinstance(slot, StandingBy):
+        spare = (task for task in slot.living if stands_by(task) and task.id not in changed)
+        steps.append(Group(tuple(_mark(make, t, "serves again") for t in spare), "standby"))
+    return [step for step in steps if step.changes]
+
+
+def _is_at_rest(view: View, tasks: Sequence[Task]) -> bool:
+    """A shortcut for large services: the slot wants one task, which is alive and can stay."""
+    wanted = [task for task in tasks if task.wanted]
+    return len(wanted) <= 1 and not any(
+        task.ended or stands_by(task) or why_it_must_leave(view, task) for task in wanted
+    )
+
+
+def _transition(make: TaskMaker, slot: Slot) -> Group:
+    match slot:
+        case Lost() if is_held(make, slot, Cause.LOST_NODE):
+            return Group(())
+        case Lost(old, rest) if not _has_successor(make, old, rest):
+            return _replace_lost(make, old, rest)
+        case Lost(_, rest):
+            return _transition(make, rest)
+        case Returned(old, new):
+            is_due = _has_reported(make, old)
+            return Group(_stop_beside(make, [new], old) if is_due else (), TOO_MANY)
+        case _ if leaving := _leaving_tasks(make, slot):
+            return _move(make, slot, leaving)
+        case Ended():
+            return _restart(make, slot)
+        case Steady(old) | Starting(old) if slot.ended and make.is_outdated(old):
+            return _retry_update(make, slot, old)
+        case StandingBy(old, new):
+            return Group((*_give_up_ended(make, slot), *_stand_by(make, old, new)), "standby")
+        case _:
+            return Group(_give_up_ended(make, slot), "finish the replacement of a task")
+
+
+def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
+    """Return the order in which a running task is replaced."""
+    view, service = make.view, make.service
+    if cause is Cause.UPDATE:
+        if starts_first(view, service, slot_key_of(old)):
+            return Order.START_FIRST
+        return Order.PREPARE_FIRST if can_keep(view, old) else Order.STOP_FIRST
+    if not old.slot or not is_running(view, old) or why_owner_is_gone(view, old):
+        return Order.STOP_FIRST
+    if moves_start_first(service.spec) and not has_claimed_anonymous_volume(view, service):
+        return Order.START_FIRST
+    return Order.STOP_FIRST
+
+
+def can_keep(view: View, old: Task) -> bool:
+    """Whether a running task can be kept while its successor is prepared."""
+    # COMPAT(peer 0.4): A leader before 0.5 would start the new one beside it.
+    node = _node_of(view, old)
+    return (
+        node is not None
+        and why_it_must_leave(view, old) is None
+        and has_capability(view, node, Capability.IMAGE_FIRST)
+        and managers_have(view, Capability.IMAGE_FIRST)
+    )
+
+
+def successor(
+    make: TaskMaker, old: Task, order: Order, reason: str = "", delay: timedelta = _AT_ONCE
+) -> Create:
+    """Return the new task that follows `old`. For `STOP_FIRST`, the caller stops `old`."""
+    key = slot_key_of(old)
+    if order is Order.PREPARE_FIRST:
+        reason = Why.IMAGE_FIRST().text
+        return make.create(key, old, delay=delay, is_held=True, reason=reason)
+    overlaps = order is Order.START_FIRST
+    return make.create(key, old, start_first=overlaps, delay=delay, reason=reason)
+
+
+# -- stops that need no successor ----
+
+
+def stop(tasks: Iterable[Task], why: str, now: datetime) -> tuple[Update, ...]:
+    """Stop those tasks that should still run. They are kept as their slots' history.
+
+    Callers outside this module have a cause that cannot wait for a successor: the service is
+    stopped, the node shuts down or no longer suits the task, or its volume is taken away.
+    """
+    return tuple(_desiring(t, TaskState.SHUTDOWN, why, now) for t in tasks if t.wanted)
+
+
+def remove(tasks: Iterable[Task], why: str, now: datetime) -> tuple[Update, ...]:
+    """Stop the tasks of a slot that is no longer wanted, and have them deleted afterwards."""
+    kept = (task for task in tasks if task.desired_state < TaskState.REMOVE)
+    return tuple(_desiring(task, TaskState.REMOVE, why, now) for task in kept)
+
+
+def _desiring(task: Task, state: TaskState, why: str, now: datetime) -> Update:
+    return Update(replace(task, desired_state=state, updated_at=now, reason=why))
+
+
+def _stop_surplus(make: TaskMaker, slot: Slot) -> tuple[Update, ...]:
+    if not slot.surplus:
+        return ()
+    running = (task for task in slot.living if is_running(make.view, task))
+    return _stop_beside(make, slot.surplus, min(running, key=make.is_outdated, default=None))
+
+
+def _stop_beside(
+    make: TaskMaker, tasks: Iterable[Task], running: Task | None
+) -> tuple[Update, ...]:
+    if running is None or make.is_outdated(running):
+        return _stop_with_reason(make, tasks, "more than one task in its slot")
+    return _stop_with_reason(make, tasks, f"replaced by task {running.id}")
+
+
+def _stop_with_reason(make: TaskMaker, tasks: Iterable[Task], other: str) -> tuple[Update, ...]:
+    """Stop tasks. Each one's reason is why it must leave its node, if it must."""
+    reasons = ((task, why_it_must_leave(make.view, task) or other) for task in tasks)
+    return tuple(change for task, why in reasons for change in stop([task], why, make.now))
+
+
+# -- vacancy ----
+
+
+def fill(make: TaskMaker, key: SlotKey, tasks: Sequence[Task], reason: str) -> list[Group]:
+    """Give an empty slot a task, which starts when the slot's last task has stopped."""
+    view, service = make.view, make.service
+    if is_held(make, slot_of(view, tasks), Cause.VACANCY):
+        return []
+    # A request that arrives just after the service fell asleep need not wait for the old task.
+    overlaps = may_sleep(view, service) and moves_start_first(service.spec)
+    created = make.create(key, make.predecessor(tasks), start_first=overlaps, reason=reason)
+    return [Group((created,), "fill a slot")]
+
+
+# -- update ----
+
+
+def update_slot(make: TaskMaker, tasks: Sequence[Task], *, at_once: bool) -> Group | None:
+    """Begin a slot's update; None if the slot is held. The last change creates the new task."""
+    view, key = make.view, slot_key_of(tasks[0])
+    slot = slot_of(view, tasks, make.is_outdated)
+    if is_held(make, slot, Cause.UPDATE):
+        return None
+    wanted = [task for task in tasks if task.wanted]
+    unreported: Sequence[Task] = ()
+    if running := [task for task in wanted if task.status.state is TaskState.RUNNING]:
+        old = running[-1]
+        order = _order(make, old, Cause.UPDATE)
+        has_standby = at_once and order is Order.START_FIRST
+        created = successor(make, old, order, Why.AT_ONCE().text if has_standby else "update")
+        wanted = [task for task in wanted if task is not old or order is Order.STOP_FIRST]
+    else:
+        living = [task for task in wanted if not task.ended]
+        before = make.task_to_wait_for(living[-1]) if living else make.predecessor(tasks)
+        created = make.create(key, before, reason="update")
+        # Start-first stops them only because none is running; the commit rechecks that.
+        unreported = wanted if starts_first(view, make.service, key) else ()
+    return Group(
+        (*stop(wanted, _UPDATED, make.now), created),
+        reason="update a slot",
+        unchanged_objects=(make.service.id,),
+        unchanged_statuses=tuple(task.id for task in unreported),
+    )
+
+
+def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
+    """Stop the task that was kept while `new` was prepared. `new` starts after its end."""
+    released = Update(replace(new, start_after=make.now, updated_at=make.now))
+    return *stop([old], _UPDATED, make.now), released
+
+
+def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
+    """Give up the failed successor of an outdated task, and try another in the same order."""
+    changes: tuple[Change, ...] = _give_up_ended(make, slot)
+    failed = max(_due_ends(make, slot), key=creation_order, default=None)
+    if failed is not None and not make.is_outdated(failed):
+        overlaps = starts_first(make.view, make.service, slot_key_of(old))
+        delay = _restart_delay(make, slot, failed)
+        if delay is not None and (overlaps or is_prepared_first(failed)):
+            if is_held(make, slot, Cause.UPDATE):
+                return Group(())
+            order = Order.START_FIRST if overlaps else Order.PREPARE_FIRST
+            changes += (successor(make, old, order, _restart_reason(failed), delay),)
+    return Group(changes, "finish the replacement of a task")
+
+
+def _stand_by(make: TaskMaker, old: Task, new: Task) -> tuple[Update, ...]:
+    """So a release that exits soon after its start cannot take the whole service down."""
+    if not stands_by(old) or is_in_future(old.updated_at, make.now):
+        make.has_passed(make.now + STANDBY)
+        return (_mark(make, old, Why.STANDS_BY().text),)
+    is_over = make.has_passed(old.updated_at + STANDBY)
+    return stop([old], f"replaced by task {new.id}", make.now) if is_over else ()
+
+
+def _mark(make: TaskMaker, task: Task, reason: str) -> Update:
+    return Update(replace(task, reason=reason, updated_at=make.now))
+
+
+# -- crash ----
+
+
+def _restart(make: TaskMaker, slot: Slot) -> Group:
+    """Replace the newest ended task, preferring one that is up to date."""
+    view, ended = make.view, _due_ends(make, slot)
+    if not ended:
+        return Group(())
+    last = max(ended, key=lambda task: (not make.is_outdated(task), creation_order(task)))
+    changes: tuple[Change, ...] = _give_up_ended(make, slot)
+    if (delay := _restart_delay(make, slot, last)) is not None:
+        if is_held(make, slot, Cause.CRASH):
+            return Group(())
+        # The delay throttles crash loops, so it is skipped after a reboot.
+        has_rebooted = ended_with_host(last.status.err) and last.created_at + delay <= make.now
+        if has_rebooted or ended_with_owner(last) or _is_on_drained_node(view, last):
+            delay = _AT_ONCE
+        before = make.task_to_wait_for(last)
+        changes += (successor(make, before, Order.STOP_FIRST, _restart_reason(last), delay),)
+    elif not is_finished(view, slot.tasks):
+        # As the slot's last tasks, the successors that it has outlived would cause a restart.
+        later = (task for task in slot.tasks if creation_order(task) > creation_order(last))
+        why = "the task that it was to replace has ended"
+        changes += remove((task for task in later if not task.wanted), why, make.now)
+    return Group(changes, _restart_reason(last))
+
+
+def _due_ends(make: TaskMaker, slot: Slot) -> list[Task]:
+    """Return the ended tasks, except those that failed during their own restart delay.
+
+    That delay still applies, or a task whose pull fails would be retried without one. An
+    outdated task is not retried while another task is alive, so it need not wait.
+    """
+    return [
+        task
+        for task in slot.ended
+        if task.desired_state is not TaskState.READY
+        or end_of_delay(task, make.now) <= make.now
+        or (slot.living and make.is_outdated(task))
+    ]
+
+
+def _give_up_ended(make: TaskMaker, slot: Slot) -> tuple[Update, ...]:
+    return stop(_due_ends(make, slot), Why.ENDED().text, make.now)
+
+
+def _restart_delay(make: TaskMaker, slot: Slot, ended: Task) -> timedelta | None:
+    """Return how long the replacement of an ended task waits; None if it gets none."""
+    view, service = make.view, make.service
+    if ended.wanted and is_blamed_on_node(view, ended):
+        return _AT_ONCE
+    is_way_back = start_error(ended) and is_restoring(view, service)
+    if not (is_way_back or may_restart(view, ended, slot.tasks)):
+        return None
+    return max(restart_rule(ended.service_spec).delay, backoff(view, service, make.now))
+
+
+def _restart_reason(task: Task) -> str:
+    said = f": {task.status.err}" if task.status.err else ""
+    return f"replaces task {task.id}, which is {task.status.state.api_name}{said}"
+
+
+# -- drain, rebalance and other moves ----
+
+
+def _leaving_tasks(make: TaskMaker, slot: Slot) -> list[Task]:
+    """Return the tasks that must leave their nodes or were lost with them, if none can stay."""
+    view, living = make.view, slot.living
+    if any(why_it_must_leave(view, task) is None for task in living):
+        return []
+    orphans = (t for t in _due_ends(make, slot) if t.status.state is TaskState.ORPHANED)
+    return [*living, *(task for task in orphans if why_it_must_leave(view, task) is not None)]
+
+
+def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task]) -> Group:
+    """Replace a task on another node. A global service's task only stops."""
+    view = make.view
+    old = max(leaving, key=lambda task: (is_running(view, task), creation_order(task)))
+    cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
+    if is_held(make, slot, cause):
+        return Group(())
+    order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
+    ended = _due_ends(make, slot)
+    stopped = [t for t in (*slot.living, *ended) if t is not old or order is Order.STOP_FIRST]
+    changes: tuple[Change, ...] = _stop_with_reason(make, stopped, Why.ENDED().text)
+    if order is Order.STOP_FIRST:
+        if old.slot:
+            changes += (successor(make, make.task_to_wait_for(old), order, reason),)
+        return Group(changes, why)
+    # After a failed successor the restart policy applies, or they would follow without a pause.
+    failed = [
+        task
+        for task in slot.tasks
+        if task.replaces == old.id and ended_by_itself(task) and not make.is_outdated(task)
+    ]
+    delay = _restart_delay(make, slot, failed[-1]) if failed else _AT_ONCE
+    if delay is not None and len(ended) == len(slot.ended):
+        changes += (successor(make, old, order, reason, delay),)
+    return Group(changes, why)
+
+
+def _cause_of_move(view: View, task: Task) -> Cause:
+    if unreachable(view, task):
+        return Cause.LOST_NODE
+    if not task.moves:
+        return Cause.DRAIN if _is_on_drained_node(view, task) else Cause.MOVE
+    record = view.keyed(TaskMoves, task.service_id)
+    is_rebalanced = record and record.move and record.move.reason == task.moves
+    return Cause.REBALANCE if is_rebalanced else Cause.MOVE
+
+
+# -- lost node ----
+
+
+def _has_successor(make: TaskMaker, lost: Task, rest: Slot) -> bool:
+    """A task of an update that was taken back is no successor."""
+    wanted = (*rest.living, *rest.ended)
+    return any(make.is_outdated(lost) or not make.is_outdated(task) for task in wanted)
+
+
+def _replace_lost(make: TaskMaker, lost: Task, rest: Slot) -> Group:
+    """Create a successor, unless the restart policy has given up on those that were tried.
+
+    The lost task is not stopped, because its node may return first. The scheduler stops it if
+    it gives the successor another node for its local volumes.
+    """
+    view, node = make.view, _node_of(make.view, lost)
+    why = why_it_must_leave(view, lost) or ""
+    since = (node and node.down_since) or lost.created_at
+    tried = [t for t in rest.tasks if t.created_at >= since and not make.is_outdated(t)]
+    cancelled = (*rest.living, *rest.ended)
+    changes: tuple[Change, ...] = stop(cancelled, "its update was cancelled", make.now)
+    if not is_finished(view, tried):
+        changes += (
+            successor(make, lost, Order.START_FIRST, f"replaces task {lost.id}: {why}"),
+        )
+    return Group(changes, why)
+
+
+def _has_reported(make: TaskMaker, task: Task) -> bool:
+    """Whether the task's agent has had the time to report that a reboot has ended it."""
+    node = _node_of(make.view, task)
+    if node is None or node.session is None or is_in_future(node.session.since, make.now):
+        return True
+    since = node.session.since
+    return make.has_passed(since + REPORT_TIME + make.view.stalled_since(since))
+
+
+# -- held tasks ----
+
+
+def start_held_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Take the next step of each of a service's tasks whose desired state is READY."""
+    service = view.service(ServiceID(key))
+    if service is None:
+        return NOTHING
+    make, tasks = TaskMaker(view, service, now, ids), view.tasks_of_service(service.id)
+    steps = (_held_step(make, t) for t in tasks if t.desired_state is TaskState.READY)
+    groups = tuple(filter(None, steps))
+    return Decision(groups=groups, wake_at=make.wake_at)
+
+
+def _held_step(make: TaskMaker, task: Task) -> Group | None:
+    view = make.view
+    if not task.ended and (old := kept_predecessor(view, task)) is not None:
+        if not (
+            _is_prepared(make, old, task) and make.has_passed(end_of_delay(task, make.now))
+        ):
+            return None
+        return Group(
+            release(make, old, task),
+            reason="its successor is prepared",
+            unchanged_objects=(make.service.id,),
+            unchanged_statuses=(task.id,),
+        )
+    if not task.ended and (_awaits_writer(view, task) or awaited_run(view, task)):
+        return None
+    if not make.has_passed(_earliest_start(make, task)):
+        return None
+    state = final_desired_state(task.job_iteration is not None)
+    started = Update(replace(task, desired_state=state, updated_at=make.now))
+    return Group((started,), "its time to start has come")
+
+
+def _is_prepared(make: TaskMaker, old: Task, new: Task) -> bool:
+    """The scheduler decides about a task that gets no node while the old one runs."""
+    if new.status.state < TaskState.READY or why_it_must_leave(make.view, new) is not None:
+        return False
+    return make.is_outdated(old) and not make.is_outdated(new)
+
+
+def _awaits_writer(view: View, task: Task) -> bool:
+    """Whether a task that this one replaces may still write to its data. That has no limit."""
+    node = _node_of(view, task)
+    if node is None or task.status.state < TaskState.ASSIGNED:
+        return False  # the scheduler waits
+    before = view.task(task.replaces) if task.replaces is not None else None
+    if before is not None and stopping(before) and inherits_data(view, task, before):
+        return True
+    return former_writer(view, task, node) is not None
+
+
+def _earliest_start(make: TaskMaker, task: Task) -> datetime:
+    """Return when the restart delay and the old task's stop grace period are both over."""
+    view, earliest = make.view, end_of_delay(task, make.now)
+    before = view.task(task.replaces) if task.replaces is not None else None
+    if before is None or not stopping(before) or unreachable(view, before):
+        return earliest
+    since = task.created_at
+    if is_prepared_first(task):  # the old task was stopped later
+        since = max(since, task.start_after or since, last_change_of(before, make.now))
+    return max(earliest, since + stop_limit(view, before.service_spec))
+
+
+def _node_of(view: View, task: Task) -> Node | None:
+    return view.node(task.node_id) if task.node_id is not None else None
+
+
+def _is_on_drained_node(view: View, task: Task) -> bool:
+    node = _node_of(view, task)
+    return node is not None and node.spec.availability == Availability.DRAIN
