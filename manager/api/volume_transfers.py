@@ -6,15 +6,17 @@ from msgspec.structs import replace
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.engine.containers import ContainerHandlers
+from manager.backup.volume_restore import running_jobs
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.operations.lookup import find_node
 from manager.state.keyed_changes import insert
+from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
-from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus
+from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
 
@@ -63,12 +65,31 @@ class VolumeTransferHandlers:
             return call.json(HoldStatus(id="", stopped=False, waits_for=reboot))
 
         def decide() -> tuple[Group, HoldStatus]:
-            hold = volume_moves.new_hold(self._memory, request, name, self._backend.clock.now())
-            reason = f"volume {', '.join(hold.volumes)} held"
-            changes = () if call.flag("check") else (insert(hold),)
-            return Group(changes, reason), volume_moves.status_of(self._memory, hold)
+            view, now = self._memory, self._backend.clock.now()
+            hold = volume_moves.new_hold(view, request, name, now)
+            apps = running_jobs.apps_using(view, hold.volumes) if request.stops_jobs else ()
+            jobs = [job for app in apps for job in running_jobs.running_jobs(view, app)]
+            ids = self._backend.operations.ids
+            stops = (c for job in jobs for c in running_jobs.stopping_run(view, job, now, ids))
+            changes = () if call.flag("check") else (insert(hold), *stops)
+            status = volume_moves.status_of(view, hold)
+            times = (stop_time(view, job.spec).total_seconds() for job in jobs)
+            status = replace(
+                status,
+                stop_seconds=max((status.stop_seconds, *times)),
+                warnings=tuple(t for job in jobs for t in running_jobs.about_stop(view, job)),
+            )
+            return Group(changes, f"volume {', '.join(hold.volumes)} held"), status
 
         return call.json(await self._write(decide), 201)
+
+    def _status_of(self, hold: VolumeHold) -> HoldStatus:
+        """A restore also waits for the jobs that it has stopped."""
+        view = self._memory
+        apps = running_jobs.apps_using(view, hold.volumes) if hold.source is None else ()
+        awaits_jobs = any(running_jobs.stopping_runs(view, app) for app in apps)
+        status = volume_moves.status_of(view, hold)
+        return replace(status, stopped=status.stopped and not awaits_jobs)
 
     @handles(shoal_routes.HOLD_RENEW)
     async def renew(self, call: Call) -> web.StreamResponse:
@@ -77,7 +98,7 @@ class VolumeTransferHandlers:
             until = self._backend.clock.now() + HOLD_TIME
             is_due = until - hold.until > HOLD_TIME / 3  # clients renew far more often
             changes = (Update(replace(hold, until=until)),) if is_due else ()
-            return Group(changes, "hold renewed"), volume_moves.status_of(self._memory, hold)
+            return Group(changes, "hold renewed"), self._status_of(hold)
 
         return call.json(await self._write(decide))
 

@@ -1,6 +1,6 @@
 """What a job does to replace data for a rollout: it stops the app, and reports its progress."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from datetime import timedelta
 from functools import partial
 
@@ -31,6 +31,23 @@ def swap_of(view: View, app: str, job: str) -> DataWork | None:
     """Return the work of the rollout that waits for this job now."""
     work = awaited_work(view, app)
     return work if work is not None and (work.stage, work.job) == (Stage.SWAP, job) else None
+
+
+async def await_stops(
+    view: View,
+    left: Callable[[], list[Task]],
+    step: str,
+    show: Callable[[str], Awaitable[None]],
+) -> None:
+    """Wait until no task is `left`, and `show` what keeps them if that takes a while."""
+    limits = (stop_limit(view, task.service_spec) for task in left())
+    seconds = (max(limits, default=timedelta()) + _PATIENCE).total_seconds()
+    if not await wait_until(view, lambda: not left(), QUIET.total_seconds()):
+        wait = wait_for_stop(view, left())
+        await show(". ".join(filter(None, (f"{step}: {wait.reason}", wait.advice))))
+    await wait_until(view, lambda: not left(), seconds)
+    if late := left():
+        raise Unavailable(f"task {late[0].name} did not stop within {seconds:.0f} s")
 
 
 class AppSwap:
@@ -91,16 +108,7 @@ class AppSwap:
                 t for t in own if not (t.service_spec.name in running or has_stopped(view, t))
             ]
 
-        limits = (stop_limit(view, task.service_spec) for task in left())
-        seconds = (max(limits, default=timedelta()) + _PATIENCE).total_seconds()
-        if not await wait_until(view, lambda: not left(), QUIET.total_seconds()):
-            wait = wait_for_stop(view, left())
-            await self.show(
-                ". ".join(filter(None, (f"Stopping the services: {wait.reason}", wait.advice)))
-            )
-        await wait_until(view, lambda: not left(), seconds)
-        if late := left():
-            raise Unavailable(f"task {late[0].name} did not stop within {seconds:.0f} s")
+        await await_stops(view, left, "Stopping the services", self.show)
 
     def beginning(self, replaced: Sequence[KeptSnapshot] = ()) -> list[Change]:
         """Return the changes before the first swap. `replaced` have the present data."""

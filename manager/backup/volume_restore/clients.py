@@ -11,6 +11,7 @@ from typing import NamedTuple
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import restart_risks
 from manager.backup.volume_restore.initiators import is_initiator, may_write
+from manager.backup.volume_restore.running_jobs import planned_stops
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.store_writer import WriteChecks
 from manager.orchestration.tasks.readiness import (
@@ -145,7 +146,8 @@ async def plan_clients(
     needed = {other for name in (*restored, *names) for other in used.get(name, ())}
     unknown = [s.spec.name for s in others if s not in clients and s.spec.name not in needed]
     jobs = await _plan_initiators(view, used, volumes, checks)
-    effects = (*jobs.effects, *_effects(app, names, spared, unknown))
+    stops = await planned_stops(view, app, checks, by_deployer=caller_is_limited())
+    effects = (*stops, *jobs.effects, *_effects(app, names, spared, unknown))
     return Clients(names, effects, jobs.initiators)
 
 

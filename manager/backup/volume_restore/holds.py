@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -60,6 +60,10 @@ class RestoreHolds:
 
     def _stored(self) -> list[VolumeHold]:
         return [hold for name in self._wanted if (hold := self._view.keyed(VolumeHold, name))]
+
+    @property
+    def acquired_at(self) -> datetime | None:
+        return min((hold.created_at for hold in self._stored()), default=None)
 
     async def acquire(self) -> None:
         def decide() -> list[Change]:

@@ -15,7 +15,8 @@ from itertools import chain
 from msgspec.structs import replace
 
 from manager.backup.storage.repositories import Repositories
-from manager.backup.volume_restore.app_swap import AppSwap
+from manager.backup.volume_restore import running_jobs as jobs
+from manager.backup.volume_restore.app_swap import AppSwap, await_stops
 from manager.backup.volume_restore.cautions import cautions
 from manager.backup.volume_restore.data_check import DataCheck, StagedFiles
 from manager.backup.volume_restore.failures import awaiting, cancelling, ending
@@ -48,7 +49,7 @@ from shoal.model.backups.volume_backups import AppRestore, RestoredVolume, Volum
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, SnapshotContent
@@ -205,10 +206,12 @@ class RestoreJob:
             await self._check_still_wanted(volumes)
             if self._swap is not None:
                 await self._swap.stop_services()
+            await self._stop_jobs(volumes, holds)
             if names := self._services(volumes):
                 await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
             await holds.acquire()
             await holds.wait_until_stopped(self._step)
+            await self._stop_jobs(volumes, holds)  # one may have started meanwhile
             replaced = await self._save_present_data(volumes)
             await self._switches.stage(stack)
             await self._check_still_wanted(volumes)
@@ -240,6 +243,32 @@ class RestoreJob:
                 volumes=tuple(done),
                 has_begun_swapping=False,
             )
+
+    async def _stop_jobs(self, volumes: Sequence[RestoredVolume], holds: RestoreHolds) -> None:
+        """End the runs that may have seen the present data; a first deploy's have not."""
+        tools, app, by_deployer = self._tools, self._restore.app, self._restore.by_deployer
+        if all(volume in self._empty for volume in volumes):
+            return
+        for job in jobs.running_jobs(self._view, app, holds.acquired_at):
+            if not await jobs.may_stop(job, tools.checks, by_deployer=by_deployer):
+                await self._warn_once([jobs.about_spared(job)])
+                continue
+            await self._step(f"Stopping {job.spec.name}", has_stopped=True)
+            await self._warn_once(jobs.about_stop(self._view, job))
+            await self._write(partial(self._stopping_run, job.id))
+        left = partial(jobs.stopping_runs, self._view, app)
+        await await_stops(self._view, left, "Still stopping", self._step)
+
+    def _stopping_run(self, identity: ServiceID) -> Iterator[Change]:
+        now, ids = self._tools.clock.now(), self._tools.operations.ids
+        if (job := self._view.service(identity)) is not None:
+            yield from jobs.stopping_run(self._view, job, now, ids)
+
+    async def _warn_once(self, warnings: Iterable[str]) -> None:
+        steps = self._restore.steps
+        await self._warn(
+            text for text in warnings if Why.WARNING(detail=text).text not in steps
+        )
 
     def _holding_back(self) -> Iterator[Change]:
         view, restore, now = self._view, self._restore, self._tools.clock.now()
@@ -300,10 +329,10 @@ class RestoreJob:
         if asks_for_copies(self._view, volume, labels):
             use = await self._tools.node_volumes.use(*_place(volume))
             self._to_replicate |= {} if use.has_files else {volume: labels}
-        jobs = self._tools.node_jobs
-        jobs = jobs.after_rollout(self._restore.app) if self._swap else jobs
+        nodes = self._tools.node_jobs
+        nodes = nodes.after_rollout(self._restore.app) if self._swap else nodes
         staged = await stack.enter_async_context(
-            jobs.stage_restore(
+            nodes.stage_restore(
                 volume.node_id,
                 volume.volume,
                 repository,

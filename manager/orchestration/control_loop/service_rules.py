@@ -19,7 +19,7 @@ from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Event
-from shoal.model.defaults import is_global, is_job, mounts_in
+from shoal.model.defaults import is_global, is_job, is_periodic, mounts_in
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import (
     Cluster,
@@ -109,7 +109,15 @@ def _take_over(event: Event, view: View) -> Iterable[str]:
     return all_services(view)
 
 
-timetable = service_or_tasks | _take_over
+@on_change_of(AppRestore, VolumeHold, Service)
+def _restore(event: Event, view: View) -> Iterable[str]:
+    """Wake the cron jobs when a restore may have ended, or no longer concerns their app."""
+    if isinstance(event.object, Service) and not view.all_keyed(VolumeHold):
+        return ()
+    return [service.id for service in view.services() if is_periodic(service.spec)]
+
+
+timetable = service_or_tasks | _take_over | _restore
 
 
 @on_change_of(Service, Task)

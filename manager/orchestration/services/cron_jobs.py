@@ -2,8 +2,8 @@
 
 Pure. Runs when a service or its tasks change, after `job_modes`, which creates each run's
 tasks. Runs never overlap: the next starts at the first scheduled time after the last one ended.
-Runs missed without a leader cause one catch-up run. The next run time is shown in the service's
-update status, marked completed so that clients do not wait.
+Runs missed without a leader, or during a restore of the app, cause one catch-up run. The next
+run time is shown in the service's update status, marked completed so that clients do not wait.
 
 Until a cluster from a backup has taken over, no run starts, and none is caught up afterwards.
 """
@@ -16,8 +16,10 @@ from msgspec.structs import replace
 
 from manager.orchestration.tasks.clock_skew import is_before_correction
 from manager.orchestration.tasks.new_tasks import iteration_of
+from manager.state.lifecycle.job_runs import is_being_restored
 from manager.state.pauses import CRON_JOBS
 from manager.state.view import View, is_stopped
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.ids import IdSource, ServiceID
@@ -170,6 +172,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if due > now:
         written = _write_message(service, f"runs next at {due:%Y-%m-%d %H:%M:%S} UTC", now)
         return Decision(groups=written.groups, wake_at=due)
+    if is_being_restored(view, app_of(service.spec.labels)):
+        return NOTHING
     before = service.job_status or JobStatus()
     begun = JobStatus(iteration=before.iteration + 1, last_execution=now)
     status = _status("runs as scheduled", now)

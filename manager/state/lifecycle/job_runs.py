@@ -10,12 +10,16 @@ from manager.state.lifecycle.one_shots import is_on_probation
 from manager.state.lifecycle.unattended_tasks import app_has_replicated_volume, is_unattended
 from manager.state.serving import is_deployed_app, is_down
 from manager.state.view import View
+from shoal.model.api.volume_backups import RestoreState
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import Mode, has_health_check, is_job, mode_of, replicas_of
 from shoal.model.objects import Node, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, RestartCondition, TaskState
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 
 def is_run(view: View, task: Task) -> bool:
@@ -53,6 +57,21 @@ def blocking_run(view: View, task: Task) -> Task | None:
     run = awaited_run(view, task) if task.desired_state is TaskState.READY else task
     is_blocked = task.wanted and not task.ended and run and is_unattended_run(view, run)
     return run if is_blocked else None
+
+
+def is_being_restored(view: View, app: str) -> bool:
+    """Whether a restore has stopped services of the app, so that its cron jobs must wait."""
+    restore = view.keyed(AppRestore, app)
+    if restore is not None and restore.has_stopped and restore.state == RestoreState.RUNNING:
+        return True
+    held = [v for hold in view.all_keyed(VolumeHold) if not hold.source for v in hold.volumes]
+    is_restoring_file = app and held and (restore is None or restore.has_ended)
+    return any(
+        may_be_same(volume, mount.source)
+        for service in (view.services_of_app(app) if is_restoring_file else ())
+        for mount in volume_mounts(service.spec)
+        for volume in held
+    )
 
 
 def _does_same_work(other: Task, task: Task) -> bool:

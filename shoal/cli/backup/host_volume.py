@@ -239,6 +239,8 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
         yield ""
         return
     hold = await client.call("POST", HOLD_CREATE.path(), HoldStatus, body=request)
+    for warning in hold.warnings:
+        print(f"warning: {warning}", file=sys.stderr)
     stopped = asyncio.Event()
     try:
         with first_error():

@@ -161,7 +161,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         await volume.run_hook(arguments.before, arguments.hook_user)
         before = users_in((await volume.use()).labels)
         async with services_stopped(
-            client, HoldRequest(volumes=(volume.name,), target=volume.node)
+            client, HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
             await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)

@@ -65,11 +65,15 @@ class RestoreTarget(FullJSON, frozen=True, kw_only=True):
 
 
 class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
-    """A request to lock volumes for a backup (`source`), restore (`target`) or move (both)."""
+    """A request to lock volumes for a backup (`source`), restore (`target`) or move (both).
+
+    `stops_jobs`: also end the running jobs and one-off tasks of the apps that use the volumes.
+    """
 
     volumes: tuple[str, ...]
     source: str = ""
     target: str = ""
+    stops_jobs: bool = False
 
 
 class HoldStatus(FullJSON, frozen=True, kw_only=True):
@@ -77,12 +81,14 @@ class HoldStatus(FullJSON, frozen=True, kw_only=True):
 
     `stop_seconds`: how long the tasks that still use the volumes may take to stop.
     `waits_for`: with the flag `reboots`, the reboot that must end before a move can begin.
+    `warnings`: the jobs that the new hold stops.
     """
 
     id: str
     stopped: bool
     stop_seconds: float = 0
     waits_for: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 class VolumeHold(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -1,0 +1,134 @@
+"""Stops an app's running jobs and one-off tasks before a restore replaces its data.
+
+Most of them mount no volume and reach the data through a database, so no hold stops them. A
+stopped run is not repeated: the restore may be meant to undo it.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from shlex import join
+
+from msgspec.structs import replace
+
+from manager.apps.rollout.service_stops import has_stopped, stopping
+from manager.backup.volumes.volume_users import services_using
+from manager.operations.store_writer import WriteChecks
+from manager.orchestration.services.stopped_services import stop_slots
+from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
+from manager.orchestration.tasks.slots import unreachable
+from manager.state.view import View, is_stopped
+from manager.state.writer_handover import has_started
+from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.changes import Change, Delete, Update
+from shoal.model.defaults import is_job, is_periodic
+from shoal.model.errors import Unavailable
+from shoal.model.ids import IdSource
+from shoal.model.objects import JobStatus, Service, Task
+
+
+def apps_using(view: View, volumes: Iterable[str]) -> list[str]:
+    services = (service for volume in volumes for service in services_using(view, volume))
+    return sorted({app_of(service.spec.labels) for service in services} - {""})
+
+
+def running_jobs(view: View, app: str, begun_by: datetime | None = None) -> list[Service]:
+    """Return the app's jobs and one-off tasks whose run has started and is not over."""
+
+    def is_running(job: Service) -> bool:
+        tasks = view.tasks_of_service(job.id)
+        run = [task for task in tasks if task.job_iteration == iteration_of(job)]
+        return any(task.wanted and not task.ended for task in run) and any(
+            has_started(task) and (begun_by is None or task.created_at <= begun_by)
+            for task in run
+        )
+
+    jobs = (s for s in view.services() if is_job(s.spec) and app_of(s.spec.labels) == app)
+    running = (job for job in jobs if not is_stopped(view, job) and is_running(job))
+    return sorted(running, key=lambda job: job.spec.name)
+
+
+def stopping_run(view: View, job: Service, now: datetime, ids: IdSource) -> Sequence[Change]:
+    """Return the changes that end a run. Only a cron job starts again by itself."""
+    if is_one_off(job.spec.labels):
+        return (Delete(job),)
+    if not is_periodic(job.spec):
+        return stopping(view, job, now)
+    given_up = replace(job.job_status or JobStatus(), last_execution=None)
+    stops = stop_slots(TaskMaker(view, job, now, ids), "its app is being restored")
+    return (
+        Update(replace(job, job_status=given_up, updated_at=now)),
+        *(change for group in stops for change in group.changes),
+    )
+
+
+def stopping_runs(view: View, app: str) -> list[Task]:
+    """Return the tasks of the app's jobs that are to stop, and have not been seen to."""
+
+    def is_to_stop(task: Task) -> bool:
+        job = view.service(task.service_id)
+        return not task.wanted or job is None or is_stopped(view, job)
+
+    return [
+        task
+        for task in view.tasks()
+        if task.job_iteration is not None and app_of(task.service_spec.labels) == app
+        if not has_stopped(view, task) and is_to_stop(task)
+    ]
+
+
+async def may_stop(job: Service, checks: WriteChecks, *, by_deployer: bool) -> bool:
+    """Whether a restore may end a run. Only an admin's may end a privileged one."""
+    try:
+        return not (by_deployer and await checks.privileges(job.spec))
+    except Unavailable:  # a lost node is a usual reason for a restore
+        return False
+
+
+async def planned_stops(
+    view: View, app: str, checks: WriteChecks, *, by_deployer: bool
+) -> list[str]:
+    """Return a plan's sentences about the runs that are in progress now."""
+    return [
+        sentence
+        for job in running_jobs(view, app)
+        for sentence in (
+            about_stop(view, job)
+            if await may_stop(job, checks, by_deployer=by_deployer)
+            else [about_spared(job)]
+        )
+    ]
+
+
+def about_stop(view: View, job: Service) -> Iterator[str]:
+    """Say that a run is stopped, and how to repeat it."""
+    name, app = job.spec.name, app_of(job.spec.labels)
+    if is_one_off(job.spec.labels):
+        yield f"the one-off task {name} is stopped and removed"
+    elif is_periodic(job.spec):
+        yield f"the run of cron job {name} is stopped; it runs again at its next scheduled time"
+    else:
+        command = join(("shoal", "app", "start", f"{app}/{short_name(job.spec)}"))
+        yield (
+            f"the running job {name} is stopped, which ends a deploy that waits for it. It"
+            f" stays stopped until `{command}` or a deploy runs it again"
+        )
+    for task in view.tasks_of_service(job.id):
+        node = view.node(task.node_id) if task.node_id is not None else None
+        if (
+            node is not None
+            and has_started(task)
+            and not task.ended
+            and unreachable(view, task)
+        ):
+            yield (
+                f"{name} may go on running on {node.name}, which does not respond, and reach"
+                " the restored data; it stops when the node returns"
+            )
+
+
+def about_spared(job: Service) -> str:
+    return (
+        f"job {job.spec.name} keeps running, and may change the restored data: it may be"
+        " privileged, so only an admin can stop it"
+    )
