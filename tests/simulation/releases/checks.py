@@ -14,6 +14,7 @@ from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 from tests.simulation.releases.traefik import Traefik
 from tests.simulation.truth import Revision, Truth
@@ -90,7 +91,8 @@ class Canaries:
                     if other.wanted and other.status.state is TaskState.RUNNING
                 ]
                 is_needed = len(others) < effective_replicas(truth.view, service)
-                if is_needed and not truth.recently_unfit(task.node_id):
+                is_leaving = task.node_id and truth.view.keyed(NodeShutdown, task.node_id)
+                if is_needed and not is_leaving and not truth.recently_unfit(task.node_id):
                     truth.report(f"{truth.name(task)} was stopped during a canary")
 
 
