@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.orchestration.updates.journal_entries import entries_of
+from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests
-from manager.state.view import View
+from manager.state.view import View, is_stopped
 from shoal.model.apps.spec_journal import Outcome
 from shoal.model.apps.versions import app_of
 from shoal.model.ingress.domain_label import wildcard_of
@@ -194,8 +195,9 @@ def _is_ready(view: View, taker: RouteTaker) -> bool:
     if entries[-1].outcome is Outcome.FAILED:
         return False
     wanted = [task for task in view.tasks_of_service(service.id) if task.wanted]
-    if not wanted:  # it sleeps, or has no replicas
-        return entries[-1].outcome in _PROVEN
+    if not wanted:
+        is_idle = not (effective_replicas(view, service) or is_stopped(view, service))
+        return is_idle and entries[-1].outcome in _PROVEN  # it sleeps, or has no replicas
     serving = [task for task in wanted if gets_requests(view, task)]
     return bool(serving) and not any(map(OutdatedTasks(view, service).includes, serving))
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.states import Rollout, States
+from manager.ingress.handover import kept_labels
 from manager.operations.operations import Operations
 from manager.state.serving import gets_requests
 from manager.state.view import View, adopted_volumes
@@ -40,7 +41,8 @@ class WorkingUrls:
         self._urls = set(timers.working_urls if timers and (is_own or has_written) else ())
         is_known = rollout.canary.skip or not rollout.changed or (is_own and self._urls)
         services = () if is_known else view.services_of_app(rollout.app)
-        self._unprobed = [service for service in services if _is_visited(view, service)]
+        routed = (form for service in services for form in _with_kept_routes(view, service))
+        self._unprobed = [service for service in routed if _is_visited(view, service)]
         # The timers are first stored after the head start, so a new leader gives no second one.
         self._needs_head_start = bool(self._unprobed) and not is_own
 
@@ -68,6 +70,12 @@ class WorkingUrls:
     def noted_in(self, states: States) -> States:
         urls = () if self._rollout.canary.skip else tuple(sorted(self._urls))
         return replace(states, timers=replace(states.timers, working_urls=urls))
+
+
+def _with_kept_routes(view: View, service: Service) -> list[Service]:
+    """Return the service, and again with the labels of each route that a move has left it."""
+    specs = (replace(service.spec, labels=kept.labels) for kept in kept_labels(view, service))
+    return [service, *(replace(service, spec=spec, previous_spec=None) for spec in specs)]
 
 
 def _is_visited(view: View, service: Service) -> bool:

@@ -88,7 +88,8 @@ def _may_wait(view: View, task: Task) -> bool:
 def _predecessors(view: View, task: Task) -> Iterator[Task]:
     """Yield the service's tasks that were running before this one was created, and still do."""
     is_autoscaled = active_scale_settings(task.service_spec) is not None
-    may_have_some = task.spec_version > 1 or task.replaces is not None or is_autoscaled
+    may_join_later = is_autoscaled or not task.slot  # a global service follows its nodes
+    may_have_some = task.spec_version > 1 or task.replaces is not None or may_join_later
     for other in view.tasks_of_service(task.service_id) if may_have_some else ():
         is_earlier = other.spec_version < task.spec_version or other.id == task.replaces
         if (is_earlier or other.reported_at < task.created_at) and _runs(view, other):

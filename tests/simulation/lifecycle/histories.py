@@ -128,6 +128,13 @@ async def databases_node_is_removed_and_its_backup_restored(owner: Owner) -> Non
     await owner.restore("--lost")
 
 
+@history()
+async def url_that_a_failed_move_has_kept_answers_500(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.CRASHES))
+    await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.ERRORS))
+
+
 # -- rule 2
 
 
@@ -265,6 +272,49 @@ async def health_check_fails_on_a_paused_node(owner: Owner) -> None:
     await owner.deploy({"api": replace(API, sickens=25)})
     await owner.pause("n1")
     await asyncio.sleep(25)
+
+
+@history()
+async def new_backend_is_still_starting_when_the_next_deploy_comes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = with_backend(SITE, "web", "api", replace(API, start=8))
+    owner.meanwhile(owner.deploy(file := changed(file, "web", depends_on={"api": STARTED})))
+    await asyncio.sleep(2)
+    await owner.deploy(released(file, "web"), "--no-canary")
+
+
+@history()
+async def backend_is_dropped_while_it_keeps_its_old_network(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    owner.meanwhile(owner.deploy(file := moved_to_network(SHOP, "api", "back")))
+    await asyncio.sleep(4)
+    await owner.deploy(without(file, "api"), "--remove-orphans")
+
+
+@history()
+async def deploy_comes_while_a_database_with_a_kept_alias_restarts(owner: Owner) -> None:
+    file = with_backend(SITE, "web", "db", replace(DATABASE, start=3))
+    await owner.deploy(file := with_alias(file, "db", "old"))
+    await owner.deploy(file := with_alias(file, "db", "new"), "--preview")
+    owner.meanwhile(owner.deploy(file := released(file, "db")))
+    await asyncio.sleep(2)
+    await owner.deploy(released(file, "web", start=12), "--no-canary")
+
+
+@history()
+async def rollback_gives_the_domain_to_a_stopped_orphan(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.stop()
+    await owner.deploy(renamed(SITE, "web", "site"))
+    await owner.rollback()
+
+
+@history(nodes=2)
+async def global_backend_without_a_health_check_gets_another_node(owner: Owner) -> None:
+    api = replace(API, has_check=False, replicas=0, start=3)
+    await owner.deploy(with_backend(changed(SITE, "web", node="n1"), "web", "api", api))
+    await owner.drain("n2")
+    await owner.activate("n2")
 
 
 # -- rule 3

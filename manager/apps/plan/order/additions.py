@@ -12,10 +12,13 @@ from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.canary.live_changes import with_dependencies
 from manager.apps.plan.order.change import AppChange, Circumstances, names_on
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.updates.journal_entries import entries_of, working_spec
 from manager.state.kept_networks import aliases_of, missing_in
 from manager.state.lifecycle.one_shots import is_reachable
 from shoal.model.defaults import is_job
 from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
 
 _MAX_PROVIDERS = 32
 """For each service, so that the record of a large app's rollout stays small."""
@@ -38,9 +41,18 @@ class _Additions:
         )
 
     def _adds_names(self, step: ServiceStep) -> bool:
-        if step.action in (Action.KEEP, Action.REMOVE) or is_job(step.spec):
+        if step.action is Action.REMOVE or is_job(step.spec):
             return False
-        return step.before is None or bool(missing_in(step.before.spec, aliases_of(step.spec)))
+        present = self._present_spec(step)
+        return present is None or bool(missing_in(present, aliases_of(step.spec)))
+
+    def _present_spec(self, step: ServiceStep) -> ServiceSpec | None:
+        """A service is still new while an earlier deploy waits for its first task."""
+        view, before = self._change.view, step.before
+        if before is None or self._change.is_in_use(step):
+            return before and before.spec
+        has_worked = working_spec(view, before, entries_of(view, before)) is not None
+        return before.spec if has_worked or not readiness_of(view, before).coming else None
 
     def steps(self) -> dict[str, ServiceStep]:
         change = self._change
@@ -63,7 +75,8 @@ class _Additions:
             name = provider.spec.name
             if provider is client or name in owner_names(client.spec):
                 continue
-            present = aliases_of(provider.before.spec) if provider.before else {}
+            spec = self._present_spec(provider)
+            present = aliases_of(spec) if spec else {}
             added = names_on(name, aliases_of(provider.spec), networks)
             added -= names_on(name, present, networks)
             takes_alias = not added.isdisjoint(names_on(client.spec.name, had, had))
@@ -79,10 +92,11 @@ class _Additions:
         """
         is_frontend = is_reachable(client.spec) and not is_reachable(provider.spec)
         is_named = provider.spec.name in self._callees_of(client)
+        moves = self._present_spec(provider) is not None
         if client.spec.name in self._callees_of(provider):
             depends = any(wait.service == provider.spec.name for wait in client.depends_on)
-            return depends or (is_named and is_frontend and provider.before is not None)
-        return is_named or (is_frontend and (provider.before is not None or self._drops_server))
+            return depends or (is_named and is_frontend and moves)
+        return is_named or (is_frontend and (moves or self._drops_server))
 
     def _callees_of(self, step: ServiceStep) -> set[str]:
         if step.spec.name not in self._callees:

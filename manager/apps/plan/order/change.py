@@ -73,15 +73,21 @@ class AppChange:
         self.steps = {step.spec.name: step for step in steps}
 
     def running(self, step: ServiceStep) -> list[Task]:
-        """Return the service's tasks that may answer requests now. A job has none."""
+        """Return the service's tasks that may answer requests now. A job has none.
+
+        In the gap of a stop-first update, those are the tasks that are about to run.
+        """
         if step.before is None or is_job(step.before.spec):
             return []
-        return [
+        alive = [
             task
             for task in self.view.tasks_of_service(step.before.id)
-            if task.wanted and task.status.state is TaskState.RUNNING
-            if not is_on_down_node(self.view, task)
+            if task.wanted and not task.ended and not is_on_down_node(self.view, task)
         ]
+        running = [task for task in alive if task.status.state is TaskState.RUNNING]
+        if running or step.before.update is None:
+            return running
+        return [task for task in alive if task.node_id is not None]
 
     def is_in_use(self, step: ServiceStep) -> bool:
         """Whether the service runs, or would wake up for a request."""

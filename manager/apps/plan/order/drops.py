@@ -128,6 +128,7 @@ class Drops:
         """Return the services whose old tasks reach a dropped one, and its successors."""
         change, name = self._change, dropped.spec.name
         networks = change.networks_of(change.view, dropped.spec)
+        networks |= change.present_aliases(dropped).keys()
         clients = change.route_takers(dropped)
         clients.update(
             n for n, s in change.steps.items() if change.taken_names(dropped.spec, s)
