@@ -64,6 +64,7 @@ class Capability(Enum):
     VOLUME_OPTIONS = "0.6", "changing the options of a volume"
     ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"
+    PREPARED_MOVES = "0.7", "a rebalance that fetches its image before it stops a task"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

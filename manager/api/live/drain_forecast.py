@@ -6,14 +6,16 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.plan.dry_run import Simulation
+from manager.apps.plan.dry_run import Simulation, without_pauses
 from manager.apps.services.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.state.serving import gets_requests
+from manager.orchestration.slots.turns import pace_of
+from manager.state.serving import gets_requests, is_deployed_app
 from manager.state.view import View, public_addresses_of
 from manager.store.tables import Tables
 from shoal.model.api.hosts import HostForecast, ServiceForecast
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import ingress_ports, is_job, moves_start_first
 from shoal.model.ids import IdSource
@@ -27,7 +29,9 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
     """Forecast the effect of `--availability drain`."""
     drained = replace(node, spec=replace(node.spec, availability=Availability.DRAIN.value))
     simulation = Simulation(today, now, ids)
-    simulation.run([Update(drained)])
+    affected = dict.fromkeys(task.service_id for task in today.tasks_of_node(node.id))
+    paced = (s for s in map(today.service, affected) if s and _moves_at_once(today, s))
+    simulation.run([*(without_pauses(today, Update(s)) for s in paced), Update(drained)])
     notice = "Containers that belong to no service keep running."
     notices = (notice, "It stays a manager.") if node.manager else (notice,)
     services = _services(today, simulation.view, drained)
@@ -98,6 +102,12 @@ def _services(today: View, later: View, node: Node) -> tuple[ServiceForecast, ..
     return tuple(sorted(found, key=lambda f: (f.left > 0, not f.unplaced, not f.gap, f.name)))
 
 
+def _moves_at_once(view: View, service: Service) -> int:
+    """Return how many of the service's replicas a drain moves at a time; 0 for all."""
+    is_app = is_deployed_app(view, app_of(service.spec.labels))
+    return pace_of(service).parallelism if is_app and not is_job(service.spec) else 0
+
+
 def _lives(task: Task) -> bool:
     return task.wanted and not task.ended
 
@@ -118,7 +128,10 @@ def _service(
     ]
     moves = Counter(host.name for host in hosts if host)
     starts_first = moves_start_first(service.spec)
-    is_seamless = starts_first and bool(moves) and node.state is not NodeState.DOWN
+    takes_turns = 0 < _moves_at_once(today, service) < moves.total()
+    is_seamless = (
+        (starts_first or takes_turns) and bool(moves) and node.state is not NodeState.DOWN
+    )
     return ServiceForecast(
         name=service.spec.name,
         tasks=count,

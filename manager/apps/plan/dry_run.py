@@ -100,7 +100,7 @@ def after_changes(
             " fewer services"
         )
     simulation = Simulation(today, now, ids)
-    simulation.run([_without_pauses(today, change) for change in changes])
+    simulation.run([without_pauses(today, change) for change in changes])
     return simulation.view
 
 
@@ -114,7 +114,8 @@ def _task_count(today: Tables, changes: Sequence[Change]) -> int:
     return sum(readiness_of(today, service).desired for service in services)
 
 
-def _without_pauses(view: Tables, change: Change) -> Change:
+def without_pauses(view: Tables, change: Change) -> Change:
+    """Give a changed service update settings that need no clock, and few passes."""
     service = change.object
     if not isinstance(change, Update) or not isinstance(service, Service):
         return change

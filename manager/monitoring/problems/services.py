@@ -16,6 +16,7 @@ from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.restarts.unhealthy_members import is_member, why_kept
+from manager.orchestration.scheduler.movable import has_other_node
 from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, update_state
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
 from manager.state.serving import is_unhealthy
@@ -207,7 +208,7 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
 
 def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:
     fate = "It is being replaced"
-    if why := why_kept(view, task, now):
+    if why := why_kept(view, task, now, has_other_node):
         fate = f"It keeps running, because {why}"
     elif is_member(view, task):
         fate = "It will be replaced if the other members stay healthy"

@@ -7,10 +7,13 @@ from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
+from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shutdowns import NodeShutdown
+from shoal.model.volumes.locations import VolumeClaim
 
 
 def apps(view: View) -> Iterable[str]:
@@ -19,16 +22,28 @@ def apps(view: View) -> Iterable[str]:
     return sorted({*found, *_apps_with_records(view)} - {""})
 
 
-@on_change_of(Task, Service, Node, NodeShutdown, UnhealthyMember)
+@on_change_of(
+    Task,
+    Service,
+    Node,
+    NodeShutdown,
+    UnhealthyMember,
+    VolumeClaim,
+    ReplicatedVolume,
+    AppPlacement,
+)
 def health(event: Event, view: View) -> Iterable[str]:
-    """Wake the app of an unhealthy task, and those with records if their members may differ."""
+    """Wake the app of an unhealthy task, and those whose records may be out of date."""
     changed, before = event.object, event.before
     if isinstance(changed, UnhealthyMember):
         return (changed.app,)
     if isinstance(changed, Task):
         if is_unhealthy(changed) and (app := app_of(changed.service_spec.labels)):
             return (app,)
-        has_report = isinstance(before, Task) and before.status.err != changed.status.err
+        has_report = isinstance(before, Task) and (before.status.err, before.status.state) != (
+            changed.status.err,
+            changed.status.state,
+        )
         if not (has_report or task_changed(event)):
             return ()
     if isinstance(changed, Node) and isinstance(before, Node):

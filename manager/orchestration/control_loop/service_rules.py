@@ -210,7 +210,6 @@ def _frees_room(before: object, after: object) -> bool:
     return is_refused and is_prepared_first(after)
 
 
-held_tasks = tasks_or_their_node | _held_neighbours | _prepared_first
 prepared_task = tasks_or_their_node | _prepared_first | _freed_room
 
 
@@ -237,6 +236,9 @@ def _refused_task(event: Event, view: View) -> Iterable[str]:
     return service_of(after) if is_pending and before.status.err != after.status.err else ()
 
 
+replicas = tasks_or_their_node | _refused_task
+"""A replica that finds no node ends its turn."""
+held_tasks = replicas | _held_neighbours | _prepared_first
 updated_service = tasks_or_any_node | _refused_task | _freed_room
 
 

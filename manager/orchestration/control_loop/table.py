@@ -49,6 +49,7 @@ from manager.orchestration.scheduler import (
     anonymous_volumes,
     app_placements,
     host_mounts,
+    movable,
     obstacles,
     outdated_copies,
     rebalance,
@@ -157,7 +158,7 @@ TABLE: tuple[Row, ...] = (
     Row("canaries", lifecycle_rules.canary, lifecycle_rules.canaries, canary_ends.decide),
     Row(
         "replicated",
-        service_rules.tasks_or_their_node,
+        service_rules.replicas,
         service_rules.all_services,
         partial(replicated_mode.decide, most_new=MAX_GROUPS),
         UPDATE_MESSAGE,
@@ -234,7 +235,12 @@ TABLE: tuple[Row, ...] = (
         transitions.start_held_tasks,
         UPDATE_MESSAGE,
     ),
-    Row("unhealthy members", member_rules.health, member_rules.apps, unhealthy_members.decide),
+    Row(
+        "unhealthy members",
+        member_rules.health,
+        member_rules.apps,
+        partial(unhealthy_members.decide, has_other_node=movable.has_other_node),
+    ),
     Row("networks", network_rules.changed_networks, network_rules.network_ids, networks.decide),
     Row(
         "ports",

@@ -3,10 +3,11 @@
 Keyed by app. An agent never stops the member of a cluster by itself: a health check that needs
 a quorum fails on all members at once, and many programs do not recover from a stop of all. The
 member is replaced once it has been the only unhealthy one for long enough that the others'
-checks would have failed too. Any other task is replaced once `why_not_replaced` allows it.
+checks would have failed too. Any other task is replaced once its restart policy allows that,
+and its successor can start.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -14,13 +15,16 @@ from msgspec.structs import replace
 from manager.orchestration.nodes.node_health import cluster_grace_period
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.global_nodes import takes_tasks_now
+from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of
 from manager.state.capabilities import has_capability
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
 from manager.state.member_groups import group_of
 from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests, is_unhealthy
-from manager.state.view import View
+from manager.state.sidecars import is_blocked
+from manager.state.start_failures import start_error
+from manager.state.view import View, creation_order
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
@@ -30,6 +34,7 @@ from shoal.model.defaults import from_nanoseconds
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import IdSource
 from shoal.model.objects import Node, Service, Task
+from shoal.model.states import TaskState
 
 MARGIN = timedelta(seconds=15)
 """How much later than on the first member a common fault may begin on the others."""
@@ -39,8 +44,13 @@ _LATE = timedelta(seconds=5)
 """A wait that ended longer ago had no leader, so reports may be missing. It begins again."""
 _NAMED = 5
 
+HasOtherNode = Callable[[View, Task, datetime], bool]
+"""Tells whether the scheduler would give a task's successor another node."""
 
-def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+
+def decide(
+    view: View, key: str, now: datetime, ids: IdSource, *, has_other_node: HasOtherNode
+) -> Decision:
     """Keep a record of each unhealthy task of an app, and mark the one to replace."""
     del ids
     records = {record.task_id: record for record in view.all_keyed(UnhealthyMember, key)}
@@ -53,7 +63,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             stored = records.pop(task.id, None)
             identity = UnhealthyMember.id_for(f"{key}/{task.id}")
             record = stored or UnhealthyMember(id=identity, created_at=now)
-            record, due = _judged(view, task, record, now)
+            record, due = _judged(view, task, record, now, has_other_node)
             wakes += [due] if due else []
             if record != stored:
                 witnesses = tuple(peer.id for peer in _peer_tasks(view, task))
@@ -69,10 +79,15 @@ def is_member(view: View, task: Task) -> bool:
     return bool(_members(view, task))
 
 
-def why_kept(view: View, task: Task, now: datetime) -> str:
+def why_kept(view: View, task: Task, now: datetime, has_other_node: HasOtherNode) -> str:
     """Return why an unhealthy task must not be replaced now, or ""."""
-    if (why := why_not_replaced(view, task, now)) or not is_member(view, task):
+    if why := why_not_replaced(view, task, now) or _why_update_is_stuck(view, task):
         return why
+    own = view.node(task.node_id) if task.node_id is not None else None
+    is_open = own is not None and takes_tasks_now(view, own)
+    if not is_member(view, task):
+        has_node = is_open or has_other_node(view, task, now)
+        return "" if has_node else "its node takes no new tasks, and no other node suits it"
     if absent := [
         short_name(s.spec) for s in _members(view, task) if _is_absent(view, s, task)
     ]:
@@ -82,17 +97,36 @@ def why_kept(view: View, task: Task, now: datetime) -> str:
         # COMPAT(peer 0.4): A node before 0.5 does not report its member's health.
         if not has_capability(view, node, Capability.MEMBER_HEALTH):
             return f"Shoal on {node.name} is too old to report the health of its member"
-    own = view.node(task.node_id) if task.node_id is not None else None
-    if own is None or not takes_tasks_now(view, own):
-        return "its node takes no new tasks"
-    return ""
+    return "" if is_open else "its node takes no new tasks"
+
+
+def _why_update_is_stuck(view: View, task: Task) -> str:
+    """An outdated task's successor has the present spec, which may be unable to start."""
+    service = view.service(task.service_id)
+    if service is None or not OutdatedTasks(view, service).includes(task):
+        return ""
+    tries = [
+        other
+        for other in view.tasks_of_service(service.id)
+        if other.spec_version == service.spec_version
+        and slot_key_of(other) == slot_key_of(task)
+    ]
+    newest = max(tries, key=creation_order, default=None)
+    if newest is not None and newest.wanted and is_blocked(newest):
+        return "the new version's task finds no node"
+    # While a pull is repeated, the newest task has not failed yet.
+    has_failed = any(map(start_error, tries)) and not any(
+        other.wanted and TaskState.READY <= other.status.state <= TaskState.RUNNING
+        for other in tries
+    )
+    return "the new version's task cannot start" if has_failed else ""
 
 
 def _judged(
-    view: View, task: Task, record: UnhealthyMember, now: datetime
+    view: View, task: Task, record: UnhealthyMember, now: datetime, has_other_node: HasOtherNode
 ) -> tuple[UnhealthyMember, datetime | None]:
     """Return the record as it should be now, and when its wait ends."""
-    if why_kept(view, task, now):
+    if why_kept(view, task, now, has_other_node):
         kept = replace(record, alone_since=None, is_replaced=False)
         return kept, next_attempt_at(view, task, now)
     if record.is_replaced or not is_member(view, task):

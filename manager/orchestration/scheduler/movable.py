@@ -2,10 +2,12 @@
 
 from collections import Counter
 from collections.abc import Sequence
+from datetime import datetime
 from functools import partial
 
 from manager.orchestration.scheduler.app_nodes import AppNodes
-from manager.orchestration.scheduler.move_targets import is_own_failure
+from manager.orchestration.scheduler.move_targets import is_own_failure, only_on
+from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of
@@ -88,6 +90,12 @@ def failed_nodes(view: View, service: Service) -> set[NodeID]:
     if record is not None and record.spec_version == service.spec_version:
         failed.update(record.failed)
     return failed
+
+
+def has_other_node(view: View, task: Task, now: datetime) -> bool:
+    """Whether the scheduler would give a replica's successor another node."""
+    others = only_on(*(node.id for node in view.nodes() if node.id != task.node_id))
+    return bool(task.slot) and try_placement(view, task, others, now)[0] is not None
 
 
 def nodes_with_room(view: View, tasks: Sequence[Task]) -> list[Node]:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Container, Sequence
 from datetime import datetime
 
 from manager.orchestration.slots.transitions import release
+from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import (
     slot_key_of,
@@ -38,6 +39,7 @@ def decide(
     ]
     pending = [task for task, _ in pairs if task.status.state is TaskState.PENDING]
     in_need = obstructed(view, pending, now) if pending else ()
+    turns = Turns(make)
     groups: list[Group] = []
     wakes: list[datetime] = []
     for task, old in pairs:
@@ -45,6 +47,8 @@ def decide(
             continue
         if (due := end_of_delay(task, now)) > now:
             wakes.append(due)
+            continue
+        if not turns.take(task):
             continue
         groups.append(
             Group(
@@ -54,7 +58,7 @@ def decide(
                 unchanged_statuses=(task.id,),
             )
         )
-    return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
+    return Decision(groups=tuple(groups), wake_at=min((*wakes, *make.wakes), default=None))
 
 
 def _may_await_stop(view: View, task: Task) -> bool:

@@ -13,6 +13,7 @@ from datetime import datetime
 from manager.orchestration.services import one_shots
 from manager.orchestration.services.stopped_services import stop_slots
 from manager.orchestration.slots.transitions import advance, fill, remove
+from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
 from manager.state.replicas import effective_replicas, is_asleep
@@ -58,9 +59,10 @@ def decide(
     else:
         removed = slots_to_remove(view, occupied, len(occupied) - replicas)
     groups: list[Group] = []
+    turns = Turns(make)
     for slot_key, tasks in occupied.items():
         if slot_key not in removed:
-            groups.extend(advance(make, tasks))
+            groups.extend(advance(make, tasks, turns))
     groups.extend(_fill(make, tasks_by_slot, occupied, min(replicas - len(occupied), most_new)))
     free = [
         slot_key

@@ -13,7 +13,7 @@ update. The service's own change is written first, so that every slot being upda
 an entry whose task was never created is dropped later.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import datetime
 from functools import partial
 from itertools import islice
@@ -22,6 +22,7 @@ import msgspec
 
 from manager.orchestration.services.slot_monitor import SlotMonitor, deadline_of
 from manager.orchestration.slots.transitions import stop, update_slot
+from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.global_nodes import (
     constraints_of,
     excluded_by_platform,
@@ -64,7 +65,7 @@ from shoal.model.objects import Service, Task, UpdatedSlot, UpdateProgress, Upda
 from shoal.model.services.constraints import first_unmet
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import FailureAction, TaskState, UpdateState
+from shoal.model.states import Availability, FailureAction, TaskState, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 
 TasksBySlot = dict[SlotKey, list[Task]]
@@ -265,7 +266,7 @@ class _Step:
             self._service, update=self._progress, update_status=self._status
         )
         groups = [self._write(changed)] if changed != stored else []
-        wake = min(self._monitor.wakes(slots, waiting), default=None)
+        wake = min((*self._monitor.wakes(slots, waiting), *self._make.wakes), default=None)
         return Decision(groups=(*groups, *begun), wake_at=wake)
 
     def _without_excused(self, slots: Sequence[UpdatedSlot]) -> tuple[UpdatedSlot, ...]:
@@ -318,11 +319,13 @@ class _Step:
         retries = [
             t for t in awaited_tasks(self._make.view, self._service) if t.id not in known
         ]
-        busy = len(retries) + sum(
-            1
+        counted = {
+            slot.task
             for slot in watched
             if slot.settled_at is None or self._now < slot.settled_at + self._rule.delay
-        )
+        }
+        turns = Turns(self._make)
+        busy = len(retries) + len(counted) + self._drained_slots(turns, counted)
         room = (
             len(self._outdated_slots)
             if self._is_at_once or not self._rule.parallelism
@@ -340,13 +343,28 @@ class _Step:
             slots += (
                 UpdatedSlot(task=t.id, begun_at=self._now) for t in retries if not t.ended
             )
+        in_turn = turns.apply and bool(self._waiting.tasks)
         begun = (
-            update_slot(self._make, tasks, at_once=self._is_at_once) for _, tasks in ranked
+            update_slot(self._make, tasks, at_once=self._is_at_once, in_turn=in_turn)
+            for _, tasks in ranked
         )
         groups = list(islice(filter(None, begun), max(room, 0)))
         created = (TaskID(group.changes[-1].object.id) for group in groups)
         slots += (UpdatedSlot(task=task, begun_at=self._now) for task in created)
         return tuple(slots), groups
+
+    def _drained_slots(self, turns: Turns, counted: Container[TaskID]) -> int:
+        """Count the slots that a drain is moving, and that the update will not replace."""
+        view = self._make.view
+        drained = {n.id for n in view.nodes() if n.spec.availability == Availability.DRAIN}
+        if not (drained and self._outdated_slots and turns.apply):
+            return 0
+        return sum(
+            any(task.node_id in drained for task in tasks)
+            and not any(task.id in counted for task in tasks)
+            for key, tasks in by_slot(view.tasks_of_service(self._service.id)).items()
+            if key in turns.busy and key not in self._outdated_slots
+        )
 
     # -- completion ----
 

@@ -41,8 +41,10 @@ from manager.orchestration.slots.states import (
     is_running,
     slot_of,
 )
+from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.clock_skew import is_in_future, last_change_of
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay, final_desired_state
+from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
 from manager.orchestration.tasks.slots import (
     SlotKey,
     is_finished,
@@ -52,7 +54,7 @@ from manager.orchestration.tasks.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.tasks.update_rules import starts_first
-from manager.orchestration.updates.app_rollbacks import backoff, is_restoring
+from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
 from manager.state.lifecycle.job_runs import awaited_run
 from manager.state.lifecycle.restart_policy import (
@@ -61,20 +63,23 @@ from manager.state.lifecycle.restart_policy import (
     may_restart,
 )
 from manager.state.replicas import may_sleep
+from manager.state.serving import is_deployed_app, is_up
 from manager.state.sidecars import why_owner_is_gone
 from manager.state.slot_marks import is_prepared_first, kept_predecessor, stands_by
 from manager.state.start_failures import is_blamed_on_node, start_error
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, creation_order, has_claimed_anonymous_volume
 from manager.state.writer_handover import former_writer, inherits_data
+from shoal.model.apps.versions import app_of
 from shoal.model.capabilities import Capability
 from shoal.model.changes import NOTHING, Change, Create, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR, moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Task
 from shoal.model.services.rebalancing import TaskMoves
+from shoal.model.sidecars import is_sidecar
 from shoal.model.states import Availability, TaskState
-from shoal.model.stored_causes import Why, ended_with_host
+from shoal.model.stored_causes import MISSING_IMAGES, Why, ended_with_host, parse_cause
 
 REPORT_TIME = timedelta(seconds=2)
 """How long an agent may take after connecting to report its ended tasks."""
@@ -99,12 +104,18 @@ class Order(Enum):
 # -- the table ----
 
 
-def advance(make: TaskMaker, tasks: Sequence[Task]) -> list[Group]:
-    """Return the changes, if any, that keep a slot running. It may set `make.wake_at`."""
+def advance(make: TaskMaker, tasks: Sequence[Task], turns: Turns | None = None) -> list[Group]:
+    """Return the changes, if any, that keep a slot running. It may set `make.wake_at`.
+
+    A replicated service passes the same `turns` for all its slots.
+    """
     if _is_at_rest(make.view, tasks):
         return []
     slot = slot_of(make.view, tasks, make.is_outdated)
-    steps = [Group(_stop_surplus(make, slot), TOO_MANY), _transition(make, slot)]
+    steps = [
+        Group(_stop_surplus(make, slot), TOO_MANY),
+        _transition(make, slot, turns or Turns(make)),
+    ]
     changed = {change.object.id for step in steps for change in step.changes}
     if not isinstance(slot, StandingBy):
         spare = (task for task in slot.living if stands_by(task) and task.id not in changed)
@@ -120,19 +131,19 @@ def _is_at_rest(view: View, tasks: Sequence[Task]) -> bool:
     )
 
 
-def _transition(make: TaskMaker, slot: Slot) -> Group:
+def _transition(make: TaskMaker, slot: Slot, turns: Turns) -> Group:
     match slot:
         case Lost() if is_held(make, slot, Cause.LOST_NODE):
             return Group(())
         case Lost(old, rest) if not _has_successor(make, old, rest):
             return _replace_lost(make, old, rest)
         case Lost(_, rest):
-            return _transition(make, rest)
+            return _transition(make, rest, turns)
         case Returned(old, new):
             is_due = _has_reported(make, old)
             return Group(_stop_beside(make, [new], old) if is_due else (), TOO_MANY)
         case _ if leaving := _leaving_tasks(make, slot):
-            return _move(make, slot, leaving)
+            return _move(make, slot, leaving, turns)
         case Ended():
             return _restart(make, slot)
         case Steady(old) | Starting(old) if slot.ended and make.is_outdated(old):
@@ -154,6 +165,10 @@ def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
         return Order.STOP_FIRST
     if moves_start_first(service.spec) and not has_claimed_anonymous_volume(view, service):
         return Order.START_FIRST
+    if cause is Cause.REBALANCE and is_deployed_app(view, app_of(service.spec.labels)):
+        # COMPAT(peer 0.6): A leader before 0.7 would never stop a task that is not outdated.
+        can_prepare = managers_have(view, Capability.PREPARED_MOVES)
+        return Order.PREPARE_FIRST if can_prepare else Order.STOP_FIRST
     return Order.STOP_FIRST
 
 
@@ -241,8 +256,14 @@ def fill(make: TaskMaker, key: SlotKey, tasks: Sequence[Task], reason: str) -> l
 # -- update ----
 
 
-def update_slot(make: TaskMaker, tasks: Sequence[Task], *, at_once: bool) -> Group | None:
-    """Begin a slot's update; None if the slot is held. The last change creates the new task."""
+def update_slot(
+    make: TaskMaker, tasks: Sequence[Task], *, at_once: bool, in_turn: bool
+) -> Group | None:
+    """Begin a slot's update; None if the slot is held. The last change creates the new task.
+
+    `in_turn`: other slots have left the update to wait for a node. This one may do so too, and
+    then they must not all start when that node returns.
+    """
     view, key = make.view, slot_key_of(tasks[0])
     slot = slot_of(view, tasks, make.is_outdated)
     if is_held(make, slot, Cause.UPDATE):
@@ -253,7 +274,11 @@ def update_slot(make: TaskMaker, tasks: Sequence[Task], *, at_once: bool) -> Gro
         old = running[-1]
         order = _order(make, old, Cause.UPDATE)
         has_standby = at_once and order is Order.START_FIRST
-        created = successor(make, old, order, Why.AT_ONCE().text if has_standby else "update")
+        reason = Why.AT_ONCE().text if has_standby else "update"
+        if in_turn and order is Order.START_FIRST and not at_once:
+            created = make.create(key, old, is_held=True, reason=reason)
+        else:
+            created = successor(make, old, order, reason)
         wanted = [task for task in wanted if task is not old or order is Order.STOP_FIRST]
     else:
         living = [task for task in wanted if not task.ended]
@@ -272,7 +297,7 @@ def update_slot(make: TaskMaker, tasks: Sequence[Task], *, at_once: bool) -> Gro
 def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
     """Stop the task that was kept while `new` was prepared. `new` starts after its end."""
     released = Update(replace(new, start_after=make.now, updated_at=make.now))
-    return *stop([old], _UPDATED, make.now), released
+    return *stop([old], old.moves or _UPDATED, make.now), released
 
 
 def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
@@ -357,7 +382,18 @@ def _restart_delay(make: TaskMaker, slot: Slot, ended: Task) -> timedelta | None
     is_way_back = start_error(ended) and is_restoring(view, service)
     if not (is_way_back or may_restart(view, ended, slot.tasks)):
         return None
-    return max(restart_rule(ended.service_spec).delay, backoff(view, service, make.now))
+    delay = max(restart_rule(ended.service_spec).delay, _pull_backoff(ended))
+    return max(delay, backoff(view, service, make.now))
+
+
+def _pull_backoff(ended: Task) -> timedelta:
+    """Double the delay after each failed pull, unless the user has set one."""
+    policy = ended.spec.restart_policy
+    if ended.start_after is None or (policy is not None and policy.delay is not None):
+        return _AT_ONCE
+    if parse_cause(ended.status.err).kind not in MISSING_IMAGES:
+        return _AT_ONCE
+    return min(2 * (ended.start_after - ended.created_at), LONGEST_BACKOFF)
 
 
 def _restart_reason(task: Task) -> str:
@@ -377,13 +413,15 @@ def _leaving_tasks(make: TaskMaker, slot: Slot) -> list[Task]:
     return [*living, *(task for task in orphans if why_it_must_leave(view, task) is not None)]
 
 
-def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task]) -> Group:
+def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) -> Group:
     """Replace a task on another node. A global service's task only stops."""
     view = make.view
     old = max(leaving, key=lambda task: (is_running(view, task), creation_order(task)))
     cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
     if is_held(make, slot, cause):
         return Group(())
+    if cause is Cause.DRAIN and _awaits_turn_to_leave(make, old, turns):
+        return Group(_give_up_ended(make, slot), why)
     order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
     ended = _due_ends(make, slot)
     stopped = [t for t in (*slot.living, *ended) if t is not old or order is Order.STOP_FIRST]
@@ -402,6 +440,15 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task]) -> Group:
     if delay is not None and len(ended) == len(slot.ended):
         changes += (successor(make, old, order, reason, delay),)
     return Group(changes, why)
+
+
+def _awaits_turn_to_leave(make: TaskMaker, task: Task, turns: Turns) -> bool:
+    """Whether an app's working replica stays on its drained node for now."""
+    if not (task.slot and is_up(task) and turns.apply):
+        return False
+    if is_sidecar(task.service_spec):
+        return why_it_follows_owner(make.view, task) is None
+    return not turns.take(task)
 
 
 def _cause_of_move(view: View, task: Task) -> Cause:
@@ -460,17 +507,20 @@ def start_held_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Deci
     if service is None:
         return NOTHING
     make, tasks = TaskMaker(view, service, now, ids), view.tasks_of_service(service.id)
-    steps = (_held_step(make, t) for t in tasks if t.desired_state is TaskState.READY)
+    turns = Turns(make)
+    steps = (_held_step(make, t, turns) for t in tasks if t.desired_state is TaskState.READY)
     groups = tuple(filter(None, steps))
     return Decision(groups=groups, wake_at=make.wake_at)
 
 
-def _held_step(make: TaskMaker, task: Task) -> Group | None:
+def _held_step(make: TaskMaker, task: Task, turns: Turns) -> Group | None:
     view = make.view
     if not task.ended and (old := kept_predecessor(view, task)) is not None:
         if not (
             _is_prepared(make, old, task) and make.has_passed(end_of_delay(task, make.now))
         ):
+            return None
+        if not turns.take(task):
             return None
         return Group(
             release(make, old, task),
@@ -482,6 +532,8 @@ def _held_step(make: TaskMaker, task: Task) -> Group | None:
         return None
     if not make.has_passed(_earliest_start(make, task)):
         return None
+    if _awaits_turn_to_overlap(make, task, turns):
+        return None
     state = final_desired_state(task.job_iteration is not None)
     started = Update(replace(task, desired_state=state, updated_at=make.now))
     return Group((started,), "its time to start has come")
@@ -491,7 +543,17 @@ def _is_prepared(make: TaskMaker, old: Task, new: Task) -> bool:
     """The scheduler decides about a task that gets no node while the old one runs."""
     if new.status.state < TaskState.READY or why_it_must_leave(make.view, new) is not None:
         return False
-    return make.is_outdated(old) and not make.is_outdated(new)
+    return (make.is_outdated(old) or bool(old.moves)) and not make.is_outdated(new)
+
+
+def _awaits_turn_to_overlap(make: TaskMaker, task: Task, turns: Turns) -> bool:
+    """Whether the start-first successor of an app's outdated task lacks a node or its turn."""
+    old = make.view.task(task.replaces) if task.replaces is not None else None
+    if task.ended or old is None or not (old.wanted and is_running(make.view, old)):
+        return False
+    if not (make.is_outdated(old) and turns.apply):
+        return False
+    return task.status.state < TaskState.ASSIGNED or not turns.take(task)
 
 
 def _awaits_writer(view: View, task: Task) -> bool:

@@ -1,7 +1,7 @@
 """Decides which tasks keep running when they are unhealthy. Pure.
 
 Stopping an unhealthy task helps only if a new one follows. Where that depends on the time or on
-other tasks' health, the task is spared until the leader marks its record as replaced.
+other tasks or nodes, the task is spared until the leader marks its record as replaced.
 """
 
 from collections.abc import Sequence
@@ -18,7 +18,7 @@ from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job, restart_rule
 from shoal.model.objects import Task
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.model.stored_causes import Why, parse_cause
 
 
@@ -27,11 +27,25 @@ def is_spared(view: View, task: Task, app: AppFacts) -> bool:
     spec = task.service_spec
     if not app.is_deployed or is_temporary(spec.labels):
         return False
-    is_judged_by_leader = spec.name in app.members or is_job(spec)
+    is_judged_by_leader = (
+        spec.name in app.members or is_job(spec) or _may_lack_successor(view, task)
+    )
     if not is_judged_by_leader and may_restart(view, task, _history(view, task)):
         return False
     record = record_of(view, task)
     return record is None or not record.is_replaced
+
+
+def _may_lack_successor(view: View, task: Task) -> bool:
+    """Whether the next task could not simply take this one's place, with the same image."""
+    service = view.service(task.service_id)
+    node = view.node(task.node_id) if task.node_id is not None else None
+    if service is None or node is None:
+        return False
+    is_changed = (
+        task.spec_version != service.spec_version and task.spec != service.spec.task_template
+    )
+    return is_changed or node.spec.availability != Availability.ACTIVE
 
 
 def why_not_replaced(view: View, task: Task, now: datetime) -> str:

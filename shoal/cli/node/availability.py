@@ -114,4 +114,12 @@ def _row(service: ServiceForecast) -> tuple[str, str, str]:
     effects = [f"{count} to {node}" for node, count in service.moves.items()]
     if service.unplaced:
         effects.append(f"{service.unplaced} cannot move: {service.reason}")
-    return service.name, str(service.tasks), "; ".join(effects) or "not replaced"
+    effects = effects or ["not replaced"]
+    if service.gap:
+        effects.insert(
+            0,
+            "downtime until a new task runs"
+            if service.moves
+            else "down while the node is drained",
+        )
+    return service.name, str(service.tasks), "; ".join(effects)

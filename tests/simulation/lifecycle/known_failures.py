@@ -16,16 +16,6 @@ class Known(NamedTuple):
 
 
 KNOWN = {
-    "drain-stops-all-replicas": Known(
-        2,
-        "node_with_both_replicas_is_drained",
-        "A drain stops all stop-first replicas of a node at once.",
-    ),
-    "unhealthy-task-stopped-without-successor": Known(
-        2,
-        "health_check_fails_on_a_paused_node",
-        "A failed health check stops a task although no node can take its successor.",
-    ),
     "rollback-on-half-migrated-data": Known(
         3,
         "node_is_drained_during_a_migration",

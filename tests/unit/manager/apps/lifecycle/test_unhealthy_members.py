@@ -11,6 +11,7 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
 from manager.orchestration.restarts import unhealthy_members
+from manager.orchestration.scheduler.movable import has_other_node
 from manager.state.serving import gets_requests
 from manager.store.codec import encode
 from manager.store.keys import session_key
@@ -148,7 +149,9 @@ async def test_wait_that_ended_without_a_leader_begins_again(shop: AppCluster):
     await asyncio.sleep(600)
     assert stoppable(shop) == []
     now = shop.manager.clock.now()
-    [group] = unhealthy_members.decide(shop.memory, APP, now, None).groups
+    [group] = unhealthy_members.decide(
+        shop.memory, APP, now, None, has_other_node=has_other_node
+    ).groups
     [change] = group.changes
     assert (change.object.alone_since, change.object.is_replaced) == (now, False)
 

@@ -12,7 +12,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.node import availability, drain_wait
 from shoal.model.changes import Update
 from shoal.model.errors import ClusterError
-from shoal.model.spec.service import Global, ServiceMode
+from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
@@ -173,3 +173,23 @@ async def test_default_limit_of_a_drain_leaves_out_grace_periods(
         (new,) = await assigned(manager, "web", 1)
         await report(manager, new, TaskState.RUNNING)
         assert await waiting == 0
+
+
+@pytest.mark.parametrize(
+    ("more", "effect"),
+    [
+        ({}, "downtime until a new task runs; 1 to "),
+        ({"update": UpdateConfig(order="start-first")}, "1 to "),
+        (
+            {"placement": Placement(constraints=(f"node.id=={WORKER}",))},
+            "down while the node is drained; 1 cannot",
+        ),
+    ],
+)
+async def test_drain_prints_the_downtime_of_a_service(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], more: dict, effect: str
+) -> None:
+    async with web_on_worker(tmp_path, **more) as (_, client):
+        assert await drain(client, "--dry-run", WORKER) == 0
+    (row,) = (line for line in capsys.readouterr().out.splitlines() if line.startswith("web "))
+    assert row.split(None, 2)[2].startswith(effect)
