@@ -30,6 +30,7 @@ from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rollback_target import has_working_spec
 from manager.state.lifecycle.frozen_backends import backend_lost_by_update
 from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_healthy
@@ -291,11 +292,15 @@ class ServiceDecider:
             return False
         node = backend.node.name
         cause = f"new tasks cannot reach {short_name(backend.task.service_spec)}"
-        remedy = "an admin can run `systemctl start shoal` there"
+        awaited, lack = f"node {node} to respond", f"node {node} does not respond"
+        remedy = "see `shoal node ls`"
+        if backend.node.answered_at is not None or is_restarting(self._view, backend.node):
+            awaited, lack = f"Shoal to run on node {node}", f"Shoal does not run on node {node}"
+            remedy = "an admin can run `systemctl start shoal` there"
         if alarm.expired(since, self._at.rollout.timeout or update_rule(spec).deadline):
-            self.fail(Trouble(f"{cause} while Shoal does not run on node {node}; {remedy}"))
+            self.fail(Trouble(f"{cause} while {lack}; {remedy}"))
         else:
-            self.wait_for(f"Shoal to run on node {node}, without which {cause}; {remedy}")
+            self.wait_for(f"{awaited}, without which {cause}; {remedy}")
         return True
 
     def _is_waking(self) -> bool:
