@@ -1,6 +1,6 @@
 """The last step of a stored rollout: checks that its services respond."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -257,28 +257,40 @@ class ResponseCheck(LocalCluster):
 def _expected(view: View, rollout: AppRollout, timers: RolloutTimers) -> Expected:
     """`judge: off` excuses a service's own URLs, and all if each changed service has it."""
     services = view.services_of_app(rollout.app)
-    judged = [s for s in services if canary_settings(s.spec.labels).judge is not Judged.OFF]
     changed = {name for name, step in rollout.services.items() if step.action != Action.KEEP}
-    unjudged = {s.spec.name for s in services}.difference(s.spec.name for s in judged)
-    urls = {url for service in judged for url in urls_of(service.spec)}
+    unjudged = {service.spec.name for service in services if not _is_judged(service)}
+    urls = _judged_urls(services)
     if changed and changed <= unjudged:
         urls.clear()
     return Expected(urls.intersection(timers.working_urls), rollout.timeout or ERROR_SECONDS)
 
 
 async def silent_services(
-    operations: Operations, services: Iterable[Service]
-) -> list[ServiceFailure]:
-    """Check services outside of a rollout. The ingress stays as it is, and may excuse them."""
-    view = operations.memory
+    operations: Operations, services: Sequence[Service], working_urls: Iterable[str] = ()
+) -> tuple[list[ServiceFailure], list[str]]:
+    """Check services outside of a rollout; return the failures and the warnings.
+
+    The ingress stays as it is, and may excuse them.
+    """
+    view, shown = operations.memory, _Transcript()
     statuses = [
         service_status(view, service, readiness_of(view, service), operations.me)
         for service in services
         if not _excuse(view, service)
     ]
     cluster = LocalCluster(operations)
-    failures = await await_answers(cluster, statuses, _Transcript(), DEFAULT_SECONDS, {})
-    return [replace(failure, outcome="") for failure in failures]  # their ports are unchanged
+    expected = Expected(_judged_urls(services).intersection(working_urls))
+    failures = await await_answers(cluster, statuses, shown, DEFAULT_SECONDS, {}, 0, expected)
+    warnings = [line for line in shown.lines.values() if isinstance(line, str)]
+    return [replace(f, outcome="") for f in failures], warnings  # their ports are unchanged
+
+
+def _judged_urls(services: Iterable[Service]) -> set[str]:
+    return {url for service in filter(_is_judged, services) for url in urls_of(service.spec)}
+
+
+def _is_judged(service: Service) -> bool:
+    return canary_settings(service.spec.labels).judge is not Judged.OFF
 
 
 def _lacks_traefik(view: View) -> bool:

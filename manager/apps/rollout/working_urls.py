@@ -1,6 +1,7 @@
 """Finds the app's URLs that work when a rollout begins. Its response check expects them to."""
 
 import asyncio
+from contextlib import suppress
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -40,21 +41,13 @@ class WorkingUrls:
         )
         self._urls = set(timers.working_urls if timers and (is_own or has_written) else ())
         is_known = rollout.canary.skip or not rollout.changed or (is_own and self._urls)
-        services = () if is_known else view.services_of_app(rollout.app)
-        routed = (form for service in services for form in _with_kept_routes(view, service))
-        self._unprobed = [service for service in routed if _is_visited(view, service)]
+        self._unprobed = [] if is_known else _visited(view, rollout.app)
         # The timers are first stored after the head start, so a new leader gives no second one.
         self._needs_head_start = bool(self._unprobed) and not is_own
 
     async def find(self) -> None:
-        await run_all(map(self._probe, self._unprobed))
+        await run_all(_probe(self._operations, s, self._urls) for s in self._unprobed)
         self._is_done.set()
-
-    async def _probe(self, service: Service) -> None:
-        probes = await self._operations.probe_service(service)
-        answered = {p.address for p in probes if p.outcome is ProbeOutcome.ANSWERED}
-        failed = {p.address for p in probes if p.status >= HTTPStatus.INTERNAL_SERVER_ERROR}
-        self._urls |= answered.intersection(urls_of(service.spec)) - failed
 
     async def precede(self, rollout: Rollout) -> None:
         """Wait only if the first writes may end an old task before it has answered."""
@@ -70,6 +63,28 @@ class WorkingUrls:
     def noted_in(self, states: States) -> States:
         urls = () if self._rollout.canary.skip else tuple(sorted(self._urls))
         return replace(states, timers=replace(states.timers, working_urls=urls))
+
+
+async def urls_working_now(operations: Operations, app: str) -> tuple[str, ...]:
+    """Return the app's URLs that answer at once. This is for a command without a rollout."""
+    urls = set[str]()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_HEAD_START_SECONDS):
+            await run_all(_probe(operations, s, urls) for s in _visited(operations.memory, app))
+    return tuple(sorted(urls))
+
+
+async def _probe(operations: Operations, service: Service, working: set[str]) -> None:
+    probes = await operations.probe_service(service)
+    answered = {p.address for p in probes if p.outcome is ProbeOutcome.ANSWERED}
+    failed = {p.address for p in probes if p.status >= HTTPStatus.INTERNAL_SERVER_ERROR}
+    working |= answered.intersection(urls_of(service.spec)) - failed
+
+
+def _visited(view: View, app: str) -> list[Service]:
+    services = view.services_of_app(app)
+    routed = (form for service in services for form in _with_kept_routes(view, service))
+    return [service for service in routed if _is_visited(view, service)]
 
 
 def _with_kept_routes(view: View, service: Service) -> list[Service]:

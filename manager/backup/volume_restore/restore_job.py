@@ -14,6 +14,7 @@ from itertools import chain
 
 from msgspec.structs import replace
 
+from manager.apps.rollout.working_urls import urls_working_now
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import running_jobs as jobs
 from manager.backup.volume_restore.app_swap import AppSwap, await_stops
@@ -80,6 +81,7 @@ class RestoreJob:
             async with asyncio.TaskGroup() as group:
                 renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
                 await self._reserve_empty_volumes()
+                await self._note_working_urls()
                 await self._replace_all()
                 renewing.cancel()
             for volume, labels in self._to_replicate.items():
@@ -167,6 +169,20 @@ class RestoreJob:
             return awaiting(view, self._restore, self._empty)
 
         await self._write(reserving)
+
+    async def _note_working_urls(self) -> None:
+        """Store the URLs that must not answer with server errors afterwards."""
+        view, restore = self._view, self._restore
+        if restore.has_stopped or check_of(view, restore) is None:
+            return
+        urls = await urls_working_now(self._tools.operations, restore.app)
+
+        def noting() -> Iterator[Change]:
+            if (check := check_of(view, restore)) is not None:
+                yield Update(replace(check, working_urls=urls))
+
+        if urls:
+            await self._write(noting)
 
     async def _has_no_files(self, volume: RestoredVolume) -> bool:
         try:

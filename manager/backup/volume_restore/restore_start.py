@@ -35,8 +35,9 @@ from manager.state.lifecycle.dependencies import all_dependencies, stored_depend
 from manager.state.lifecycle.early_exits import DEPENDENCY_START
 from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.first_starts import is_starting_slowly
-from manager.state.lifecycle.one_shots import is_restored_server
+from manager.state.lifecycle.one_shots import is_reachable, is_restored_server
 from manager.state.view import is_stopped
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.waiting import wait_for_event
 from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.versions import app_of
@@ -58,6 +59,8 @@ _LISTEN_SECONDS = 10.0
 """How long a started database gets to open its port, since an initiator may try only once."""
 _QUIET_START = QUIET + timedelta(seconds=3)
 """By then, the verdict explains a wait."""
+_QUIET_PROBES = timedelta(seconds=1)
+"""The last service may have been silent for `_QUIET_START` already."""
 _NAMED = 10
 
 
@@ -340,11 +343,20 @@ class RestoreStart:
     async def _unanswered(self) -> list[ServiceFailure]:
         """Probe the services' URLs and ports, unless a deploy is going to."""
         view, app = self._view, self._restore.app
-        if check_of(view, self._restore) is None or running_rollout(view, app):
+        if (check := check_of(view, self._restore)) is None or running_rollout(view, app):
             return []
         servers = (name for name in self._names if name not in self._initiators)
-        own = (self._service(name) for name in servers if name in self._used)
-        return await silent_services(self._tools.operations, list(filter(None, own)))
+        own = list(filter(None, (self._service(n) for n in servers if n in self._used)))
+        async with alongside(self._explain_probes(own)):
+            operations = self._tools.operations
+            failures, warnings = await silent_services(operations, own, check.working_urls)
+        await self._warn(*warnings)
+        return failures
+
+    async def _explain_probes(self, services: Sequence[Service]) -> None:
+        await asyncio.sleep(_QUIET_PROBES.total_seconds())
+        names = [service.spec.name for service in services if is_reachable(service.spec)]
+        await self._show(f"Waiting for the URLs and ports of {first_names(names, _NAMED)}")
 
     async def _record(self, change: Callable[[RestoreCheck], RestoreCheck]) -> None:
         def decide() -> list[Change]:

@@ -21,6 +21,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
             follows. An exit with 0 is their failure too. Empty once the restore has succeeded.
         started: the services that the restore has restarted, which a new leader only judges.
         held_back: the services that it has stopped until their dependencies have started.
+        working_urls: the app's URLs that worked when the restore began.
         failures: the services that do not work on the restored data.
         failed_on: by volume, the full names of its services that failed after this or an
             earlier restore, and that no backup has found working since.
@@ -34,5 +35,6 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     servers: tuple[str, ...] = ()
     started: tuple[str, ...] = ()
     held_back: tuple[str, ...] = ()
+    working_urls: tuple[str, ...] = ()
     failures: tuple[ServiceFailure, ...] = ()
     failed_on: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

@@ -118,6 +118,15 @@ async def database_is_restored_under_a_new_leader(owner: Owner) -> None:
     await restore
 
 
+@history()
+async def restore_brings_a_schema_that_is_too_old(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    file = released(file, "web", schema=1, depends_on={"db": STARTED, "migrate": COMPLETED})
+    await owner.deploy({**file, "migrate": MIGRATION}, "--no-canary")
+    await owner.restore("--no-backup")
+
+
 @history(nodes=2)
 async def databases_node_is_removed_and_its_backup_restored(owner: Owner) -> None:
     await owner.pause("n1")
@@ -453,6 +462,23 @@ async def node_loses_power_before_the_response_check(owner: Owner) -> None:
     await asyncio.sleep(5)
     owner.meanwhile(owner.suffer("power cut", "n2", 30))
     await deploy
+
+
+@history(nodes=2)
+async def deploy_while_the_databases_node_has_no_power(owner: Owner) -> None:
+    site = changed(SITE, "web", node="n1")
+    await owner.deploy(file := with_backend(site, "web", "db", replace(DATABASE, node="n2")))
+    owner.meanwhile(owner.suffer("power cut", "n2", 8))
+    await asyncio.sleep(3)
+    await owner.deploy(released(file, "web"), "--no-canary")
+
+
+@history()
+async def restored_app_answers_500(owner: Owner) -> None:
+    site = changed(SITE, "web", flaw=Flaw.ERRORS)
+    await owner.deploy(with_backend(site, "web", "db", DATABASE))
+    await owner.back_up()
+    await owner.restore()
 
 
 @history()

@@ -276,6 +276,9 @@ class Programs:
             return Reply(_ERRORS[run.program.flaw], path, Miss.OWN_ERROR, caller=run)
         for name in run.program.needs:
             found = self._connect(process, name)
+            volume = found.volume if isinstance(found, _Process) else None
+            if volume and volume.schema_at(self._truth.now()) < run.program.schema:
+                return Reply(500, path, Miss.OWN_ERROR, caller=run)
             reply = self._answer(found) if isinstance(found, _Process) else found
             path += reply.path
             if not reply.is_ok:

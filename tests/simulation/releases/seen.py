@@ -43,6 +43,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
         migrates: the job is a migration. A server with `work` always migrates.
         needs: the names that a server calls for each request. It answers 500 if one fails.
         database: the name of the database that it migrates; by default it uses its own volume.
+        schema: it answers 500 while a database that it `needs` has an older schema than this.
         is_impatient: at its start, it exits with 1 unless all that it `needs` listens.
         recycles: the first replica of a worker exits with 0 after this time, once.
         sickens: its health check fails from this time after its start, while it serves on.
@@ -57,6 +58,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
     migrates: bool = False
     needs: tuple[str, ...] = ()
     database: str = ""
+    schema: int = 0
     is_impatient: bool = False
     recycles: float = 0.0
     sickens: float = 0.0

@@ -129,7 +129,9 @@ class VerdictHandlers:
         if trouble := await self._await_rollout(service, VOLUME_RESTORE, timeout, display):
             failures = [failure_of(name, trouble, "")]
         else:
-            failures = await silent_services(self._backend.operations, (service,))
+            failures, warnings = await silent_services(self._backend.operations, (service,))
+            for warning in warnings:
+                display.note(warning)
         return replace(
             self._verdict_of(service),
             succeeded=not failures,

@@ -37,6 +37,8 @@ def _may_fail(story: Story, command: Command) -> bool:
     if command.verb not in _NOTHING_TO_DO:
         return False
     may_meet_mistake = command.lines and not all(map(is_sound, story.files(command.began)))
+    needs_schema = any(s.schema for file in story.files(command.began) for s in file.values())
+    may_meet_mistake = may_meet_mistake or (needs_schema and command.verb == "restore")
     return may_meet_mistake or command.says(_NOTHING_TO_DO[command.verb])
 
 

@@ -20,6 +20,17 @@ def check(story: Story) -> Iterator[Failure]:
                 sentence = f"`{command}` shows {shown} for {until - since:.0f} s"
                 yield Failure(5, _kind_of(command, line), since + SILENCE, sentence)
         yield from _wrong_ports(story, command)
+        yield from _wrong_remedies(story, command)
+
+
+def _wrong_remedies(story: Story, command: Command) -> Iterator[Failure]:
+    """Nobody can start Shoal on a node without power."""
+    for fault in (fault for fault in story.faults if fault.kind == "power cut"):
+        for line in command.lines:
+            is_off = line.at < fault.ended and story.faults_in(line.at, line.at) == [fault]
+            if is_off and "systemctl" in line.text and f"node {fault.node}" in line.text:
+                sentence = f"`{command}` says of a node without power: {line.text}"
+                yield Failure(5, "wrong-remedy", line.at, sentence)
 
 
 def _wrong_ports(story: Story, command: Command) -> Iterator[Failure]:
