@@ -10,31 +10,50 @@ from manager.apps.plan.dry_run import Simulation, without_pauses
 from manager.apps.services.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.orchestration.slots.turns import pace_of
-from manager.state.serving import gets_requests, is_deployed_app
+from manager.state.serving import gets_requests
 from manager.state.view import View, public_addresses_of
 from manager.store.tables import Tables
 from shoal.model.api.hosts import HostForecast, ServiceForecast
-from shoal.model.apps.versions import app_of
 from shoal.model.changes import Delete, Update
-from shoal.model.defaults import ingress_ports, is_job, moves_start_first
-from shoal.model.ids import IdSource
+from shoal.model.defaults import ingress_ports, is_job
+from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.locations import VolumeClaim
 from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 
+class _Gaps:
+    """Notes which services of a node have no serving task at some step of a simulation."""
+
+    def __init__(self, view: View, node: Node) -> None:
+        self._view = view
+        ids = dict.fromkeys(
+            task.service_id for task in view.tasks_of_node(node.id) if _lives(task)
+        )
+        self.services = list(filter(None, map(view.service, ids)))
+        self.found: set[ServiceID] = set()
+
+    def observe(self) -> None:
+        view = self._view
+        self.found.update(
+            service.id
+            for service in self.services
+            if not is_job(service.spec)
+            and not any(gets_requests(view, t) for t in view.tasks_of_service(service.id))
+        )
+
+
 def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
     """Forecast the effect of `--availability drain`."""
     drained = replace(node, spec=replace(node.spec, availability=Availability.DRAIN.value))
     simulation = Simulation(today, now, ids)
-    affected = dict.fromkeys(task.service_id for task in today.tasks_of_node(node.id))
-    paced = (s for s in map(today.service, affected) if s and _moves_at_once(today, s))
-    simulation.run([*(without_pauses(today, Update(s)) for s in paced), Update(drained)])
+    gaps = _Gaps(simulation.view, node)
+    steps = (without_pauses(today, Update(service)) for service in gaps.services)
+    simulation.run([*steps, Update(drained)], gaps.observe)
     notice = "Containers that belong to no service keep running."
     notices = (notice, "It stays a manager.") if node.manager else (notice,)
-    services = _services(today, simulation.view, drained)
+    services = _services(today, simulation.view, drained, gaps)
     waiting = {task.service_spec.name for task in simulation.view.pending_tasks()}
     members = waiting.intersection(dispensable_members(today, node))
     return HostForecast(
@@ -72,11 +91,13 @@ def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> Ho
         Simulation(today, now, ids),
         quorum_of(today, {node.id}).spare < 0,
     )
+    gaps = _Gaps(simulation.view, node)
     if loses_quorum:
         simulation.view.apply([Update(down)])
+        gaps.observe()
     else:
-        simulation.run([Update(down)])
-    services = _services(today, simulation.view, down)
+        simulation.run([Update(down)], gaps.observe)
+    services = _services(today, simulation.view, down, gaps)
     if loses_quorum:
         reason = "without a quorum no task is replaced"
         services = tuple(
@@ -95,17 +116,9 @@ def _loss_notices(view: View, node: Node) -> Iterator[str]:
         yield f"Published ports are no longer reachable at {addresses}."
 
 
-def _services(today: View, later: View, node: Node) -> tuple[ServiceForecast, ...]:
-    counts = Counter(task.service_id for task in today.tasks_of_node(node.id) if _lives(task))
-    services = filter(None, map(today.service, counts))
-    found = (_service(today, later, node, service, counts[service.id]) for service in services)
+def _services(today: View, later: View, node: Node, gaps: _Gaps) -> tuple[ServiceForecast, ...]:
+    found = (_service(today, later, node, service, gaps) for service in gaps.services)
     return tuple(sorted(found, key=lambda f: (f.left > 0, not f.unplaced, not f.gap, f.name)))
-
-
-def _moves_at_once(view: View, service: Service) -> int:
-    """Return how many of the service's replicas a drain moves at a time; 0 for all."""
-    is_app = is_deployed_app(view, app_of(service.spec.labels))
-    return pace_of(service).parallelism if is_app and not is_job(service.spec) else 0
 
 
 def _lives(task: Task) -> bool:
@@ -113,7 +126,7 @@ def _lives(task: Task) -> bool:
 
 
 def _service(
-    today: View, later: View, node: Node, service: Service, count: int
+    today: View, later: View, node: Node, service: Service, gaps: _Gaps
 ) -> ServiceForecast:
     tasks = [t for t in later.tasks_of_service(service.id) if t.wanted and t.node_id != node.id]
     new = [task for task in tasks if today.task(task.id) is None]
@@ -127,17 +140,14 @@ def _service(
         if today.task(task.id) is not None and gets_requests(later, task)
     ]
     moves = Counter(host.name for host in hosts if host)
-    starts_first = moves_start_first(service.spec)
-    takes_turns = 0 < _moves_at_once(today, service) < moves.total()
-    is_seamless = (
-        (starts_first or takes_turns) and bool(moves) and node.state is not NodeState.DOWN
-    )
     return ServiceForecast(
         name=service.spec.name,
-        tasks=count,
+        tasks=sum(
+            _lives(t) and t.node_id == node.id for t in today.tasks_of_service(service.id)
+        ),
         moves=dict(sorted(moves.items())),
         unplaced=len(waiting),
         reason=waiting[0].status.err if waiting else "",
         left=len(stay) + moves.total(),
-        gap=not (stay or is_seamless or is_job(service.spec)),
+        gap=service.id in gaps.found,
     )

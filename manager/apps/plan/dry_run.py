@@ -3,7 +3,7 @@
 The clock is frozen in the copy, so no deadline expires and no node is lost.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -136,8 +136,10 @@ class Simulation:
         self._dirty: list[dict[str, None]] = [{} for _ in _ROWS]
         self._changed_tasks: dict[TaskID, None] = {}
 
-    def run(self, changes: Sequence[Change]) -> None:
-        """Apply the changes and run until the state settles."""
+    def run(
+        self, changes: Sequence[Change], observe: Callable[[], None] = lambda: None
+    ) -> None:
+        """Apply the changes and run until the state settles; call `observe` after each pass."""
         self._apply(changes)
         for _ in range(_MAX_PASSES):
             for position, row in enumerate(_ROWS):
@@ -145,6 +147,7 @@ class Simulation:
                 for key in keys:
                     for group in row.decide(self.view, key, self._now, self._ids).groups:
                         self._apply(group.changes)
+            observe()
             self._apply([*self._reports(), *copy_reports(self.view)])
             if not any(self._dirty):
                 return

@@ -18,10 +18,11 @@ class Cause(Enum):
     """Its task is outdated, and the updater has chosen the slot."""
     DRAIN = auto()
     REBALANCE = auto()
+    SHUTDOWN = auto()
     LOST_NODE = auto()
     """The node is down or removed, or lost its session before it took the task."""
     MOVE = auto()
-    """The node shuts down or cannot start the task, or a sidecar follows its owner."""
+    """The node cannot start the task, or a sidecar follows its owner."""
 
 
 def is_held(make: TaskMaker, slot: Slot, cause: Cause) -> bool:

@@ -4,23 +4,42 @@ Only this module tells a task to stop. The service's mode calls `advance` for ea
 keeps, and `fill` for each that it adds. The updater calls `update_slot` for the slots that it
 has chosen. `start_held_tasks` is a decider of its own, which runs after both.
 
-    state        cause                       what happens
-    Empty        vacancy                     a new task
-    Ended        crash                       a new task after the restart delay, if the restart
-                                             policy allows it; otherwise the slot is finished
-    Starting     update, or it must move     it stops, and a new task follows
-                 it is held, and is due      it starts, once the old task has stopped
-    Steady       update, or it must move     a successor, in the order that `_order` gives
-                 its successor has failed    another one, if the restart policy allows it
-    Preparing    `new` is prepared           `old` stops, and the slot is Starting
-    Overlapping  `new` runs                  `old` is surplus
-    StandingBy   `new` has run for 4 s       `old` stops; if `new` ends first, it serves again
-    Lost         it has no successor         a successor; `old` is surplus once that runs
-    Returned     2 s after the return        `new` stops
-    any          a surplus task              it stops
-    any          `stop`, `remove`            the tasks stop, whether or not others can start
+    state        cause or event             what happens
+    Empty        vacancy                    a new task
+    Ended        crash, ill health          a new task with the present spec after the restart
+                                            delay. If the restart policy allows none, the slot
+                                            is finished
+    Starting     update, or a move          it stops, and a new task follows
+                 it is held, and is due     it starts, once the old task has stopped
+    Steady       update, or a move          a successor, in the order below
+                 its successor has failed   it runs on. Another successor follows after the
+                                            restart delay, if the restart policy allows it
+    Preparing    `new` is prepared          `old` stops, and the slot is Starting
+    Overlapping  `new` runs                 `old` is surplus
+    StandingBy   `new` has run for 4 s      `old` stops. If `new` ends first, it serves again
+    Lost         it has no successor        a successor. `old` is surplus once that runs
+    Returned     2 s after the return       `new` stops
+    any          a surplus task             it stops
 
-A task moves whatever its restart policy says.
+A move is a drain, a rebalance, or the first part of a shutdown. It ignores the restart policy.
+When the running task of a slot stops:
+
+    cause                 start-first service   stop-first service, or one with local volumes
+    update                when `new` runs       when `new` is prepared
+    rebalance             when `new` runs       when `new` is prepared; outside apps at once
+    drain, shutdown       when `new` runs       at once, even if `new` then finds no node
+    drain, if global      at once               at once
+    lost node             when `new` runs       when `new` runs, or its volumes get a new node
+    stop, scale-down      at once               at once
+
+So a task whose successor finds no node or image runs on, unless the table says "at once". The
+scheduler releases a task early if its successor fits only in its place. At the end of a
+shutdown, and when a node or volume no longer suits a task, other deciders call `stop`.
+
+Three things delay a transition. In an app, a drain, a stop-first move for a shutdown, and the
+rest of an update on an activated node wait for a turn (`turns`). `holds` lists the slots that
+get no new task for now. And an app's unhealthy task is only stopped, by its agent, if a
+successor can start (`restarts.unhealthy_members`).
 """
 
 from collections.abc import Iterable, Sequence
@@ -420,9 +439,13 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
     if is_held(make, slot, cause):
         return Group(())
-    if cause is Cause.DRAIN and _awaits_turn_to_leave(make, old, turns):
-        return Group(_give_up_ended(make, slot), why)
     order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
+    # A shutdown has little time, so it takes turns only where they prevent downtime.
+    takes_turns = cause is Cause.DRAIN or (
+        cause is Cause.SHUTDOWN and order is Order.STOP_FIRST
+    )
+    if takes_turns and _awaits_turn_to_leave(make, old, turns):
+        return Group(_give_up_ended(make, slot), why)
     ended = _due_ends(make, slot)
     stopped = [t for t in (*slot.living, *ended) if t is not old or order is Order.STOP_FIRST]
     changes: tuple[Change, ...] = _stop_with_reason(make, stopped, Why.ENDED().text)
@@ -443,7 +466,7 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
 
 
 def _awaits_turn_to_leave(make: TaskMaker, task: Task, turns: Turns) -> bool:
-    """Whether an app's working replica stays on its drained node for now."""
+    """Whether an app's working replica stays on its node for now."""
     if not (task.slot and is_up(task) and turns.apply):
         return False
     if is_sidecar(task.service_spec):
@@ -456,6 +479,8 @@ def _cause_of_move(view: View, task: Task) -> Cause:
         return Cause.LOST_NODE
     if not task.moves:
         return Cause.DRAIN if _is_on_drained_node(view, task) else Cause.MOVE
+    if parse_cause(task.moves).kind is Why.SHUTTING_DOWN:
+        return Cause.SHUTDOWN
     record = view.keyed(TaskMoves, task.service_id)
     is_rebalanced = record and record.move and record.move.reason == task.moves
     return Cause.REBALANCE if is_rebalanced else Cause.MOVE

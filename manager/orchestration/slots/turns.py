@@ -1,8 +1,8 @@
 """Keeps an app's replicas within the update's parallelism, also outside an update. Pure.
 
-The updater counts the slots that it watches. A drain, and a slot that an update has left behind
-on a paused node, take a turn here instead. A slot is busy from the start of its replacement
-until the new task has run for the update's delay.
+The updater counts the slots that it watches. A drain, a shutdown, and a slot that an update has
+left behind on a paused node take a turn here instead. A slot is busy from the start of its
+replacement until the new task has run for the update's delay.
 
 A replica that cannot start holds up no other. So it is not busy while it finds no node, after
 `CRASHES` failures in a row, or after it has made no progress until the update's deadline.
@@ -34,6 +34,7 @@ from shoal.model.defaults import UpdateRule, is_job, update_rule
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def pace_of(service: Service) -> UpdateRule:
@@ -107,7 +108,7 @@ class Turns:
                 limit = rule.delay
             case _:
                 return False
-        if task.replaces is None or is_blocked(task) or _keeps_failing(slot, task):
+        if task.replaces is None or _finds_no_node(task) or _keeps_failing(slot, task):
             return False
         since = last_change_of(task, make.now)
         if isinstance(slot, Steady):  # a later change, such as a mark, begins no new delay
@@ -116,6 +117,11 @@ class Turns:
 
     def _awaits_turn(self, task: Task) -> bool:
         return task.desired_state is TaskState.READY and task.id not in self._watched
+
+
+def _finds_no_node(task: Task) -> bool:
+    """A task that only waits until another has released its volume is about to get one."""
+    return is_blocked(task) and parse_cause(task.status.err).kind is not Why.WAITS_FOR_TASK
 
 
 def _keeps_failing(slot: Slot, task: Task) -> bool:

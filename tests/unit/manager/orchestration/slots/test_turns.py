@@ -8,12 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.live.drain_forecast import drain_forecast
+from manager.orchestration.slots.turns import Turns
+from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.state.lifecycle.app_facts import facts_of_app
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import ManagerInfo, Service, Task, TaskStatus
 from shoal.model.shoal_labels import REBALANCE
+from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement, RestartPolicy
 from shoal.model.stack_labels import APP_LABEL
@@ -164,6 +167,37 @@ def test_drain_stops_replicas_that_find_no_node_without_waiting():
     shop.check_quiet()
 
 
+@pytest.mark.parametrize(
+    ("error", "is_busy"), [(Why.WAITS_FOR_TASK("t1", "to stop"), True), (Why.NO_NODES(), False)]
+)
+def test_successor_without_a_node_keeps_its_turn_only_while_it_awaits_a_task(error, is_busy):
+    shop = Shop(replicas=2)
+    shop.drain(1)
+    (new,) = (task for task in shop.wanted() if task.replaces)
+    shop.set_status(replace(new, node_id=None), TaskState.PENDING, error.text)
+    assert bool(Turns(TaskMaker(shop.tables, shop.service, shop.now, Ids())).busy) is is_busy
+
+
+@ORDERS
+@pytest.mark.parametrize("order_of_sidecar", ["stop-first", "start-first"])
+def test_drain_moves_each_sidecar_with_its_owner(order, order_of_sidecar):
+    shop = Shop(order=order)
+    labels = {APP_LABEL: "shop", "shoal.run.network": "service:shop_web"}
+    update = UpdateConfig(parallelism=1, order=order_of_sidecar)
+    shop.put(
+        make_service(
+            "s2", make_spec(name="shop_proxy", replicas=3, update=update, labels=labels)
+        )
+    )
+    shop.run(10)
+    shop.drain(0)
+    for _ in range(40):
+        shop.run(1)
+        assert len(shop.running("s2")) >= 2
+    assert [task.node_id for task in (*shop.running("s1"), *shop.running("s2"))] == ["n2"] * 6
+    shop.check_quiet()
+
+
 def test_drain_goes_on_after_a_successor_has_kept_failing():
     shop = Shop(replicas=2)
     shop.lacks_image = lambda task: task.slot == 1
@@ -220,6 +254,19 @@ def test_forecast_of_a_drain_tells_whether_the_service_has_a_gap(replicas, more,
     shop.node("n2")
     (found,) = drain_forecast(shop.tables, shop.tables.node("n1"), shop.now, Ids("f")).services
     assert (found.moves, found.gap) == ({"host-n2": replicas}, gap)
+
+
+@pytest.mark.parametrize(
+    ("order", "at_once", "fewest"), [("stop-first", 1, 2), ("start-first", 3, 3)]
+)
+def test_reboot_moves_only_stop_first_replicas_in_turns(order, at_once, fewest):
+    shop = Shop(order=order)
+    shop.node("n2")
+    shop.put(NodeMachine(id=NodeMachine.id_for("n1"), report=MachineReport(boot_id="b")))
+    shop.put(NodeShutdown(id=NodeShutdown.id_for("n1"), boot_id="b", is_requested=True))
+    shop.run(20)
+    assert shop.nodes_in_use() == ["n2"] * 3
+    assert (shop.most_starting, shop.fewest) == (at_once, fewest)
 
 
 # -- paused nodes ----
