@@ -113,6 +113,7 @@ from shoal.model.requested_backups import RequestedBackups
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
+from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volumes.locations import (
@@ -236,6 +237,7 @@ KINDS = (
     Kind(ExposedPorts, Owner.SERVICE, Lifetime.OWNER),
     Kind(TaskMoves, Owner.SERVICE, Lifetime.OWNER),
     Kind(NamespaceOwners, Owner.TASK, Lifetime.OWNER),
+    Kind(ReservedNode, Owner.TASK, Lifetime.OWNER),
     Kind(UnhealthyMember, Owner.TASK, Lifetime.CUSTOM),  # <app>/<task>
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.OWNER),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),

@@ -4,7 +4,7 @@ The scheduler assigns no task, and the orchestrator starts no prepared one, whil
 """
 
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
@@ -43,13 +43,18 @@ class FormerWriter(NamedTuple):
 
 
 def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:
-    """Return a task of another service that must end before this one starts on the node.
+    """Return the first of the `former_writers`."""
+    return next(former_writers(view, task, node), None)
 
-    There is none if the task's own service already uses the files: the two have shared them.
+
+def former_writers(view: View, task: Task, node: Node) -> Iterator[FormerWriter]:
+    """Yield the tasks of other services that must end before this one starts on the node.
+
+    There are none if the task's own service already uses the files: the two have shared them.
     """
     service = view.service(task.service_id)
     if service is None or is_on(service.spec.labels, OVERLAP):
-        return None
+        return
     needed = _written(task, task.service_spec, node)
     for other in view.tasks_of_node(node.id) if needed else ():
         if other.service_id == service.id or not _may_run(other):
@@ -58,8 +63,7 @@ def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:
             if not _overlaps(storage, needed) or _is_in_use(view, task, storage, node):
                 continue
             if not (other.wanted and _replaces_nothing(view, service, task, storage)):
-                return FormerWriter(other, storage)
-    return None
+                yield FormerWriter(other, storage)
 
 
 def awaits_grace_period(view: View, task: Task, now: datetime) -> bool:

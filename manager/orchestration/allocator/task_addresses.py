@@ -16,14 +16,19 @@ from manager.orchestration.allocator.addresses import (
     AddressAllocator,
     no_free_address,
     pools_by_family,
+    range_of_pool,
 )
-from manager.orchestration.allocator.fixed_addresses import describe_holder, holders_of
+from manager.orchestration.allocator.fixed_addresses import (
+    describe_holder,
+    holders_of,
+    reserved_addresses,
+)
 from manager.state.kept_networks import kept_networks
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_on_host_network
-from shoal.model.formats.addresses import family_of, network_of
+from shoal.model.formats.addresses import address_to_int, family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import (
     Network,
@@ -34,6 +39,7 @@ from shoal.model.objects import (
     TaskStatus,
 )
 from shoal.model.services.endpoint_options import fixed_addresses
+from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.states import TaskState
 
 MESSAGE = "pending task scheduling"
@@ -56,6 +62,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     allocator = AddressAllocator(view)
     kept = kept_networks(view, service)
     groups = []
+    new.sort(key=lambda task: _turn(view, task))
+    for other in _earlier_tasks(view, new[0]):
+        allocate_addresses(view, allocator, other)
     for task in new:
         found = why or allocate_addresses(view, allocator, task)
         if kept and not isinstance(found, str):
@@ -65,6 +74,59 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             reason = found if isinstance(found, str) else "nothing to wait for"
             groups.append(Group((Update(changed),), reason=reason))
     return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def _turn(view: View, task: Task) -> tuple[bool, str]:
+    """A task for which an old one has stopped gets an address before all others."""
+    is_reserved = view.keyed(ReservedNode, task.id) is not None
+    return not is_reserved, task.id if is_reserved else ""
+
+
+def _earlier_tasks(view: View, task: Task) -> Iterator[Task]:
+    """Yield the tasks without addresses whose turn comes before this one's."""
+    for record in view.all_keyed(ReservedNode):
+        other = view.task(record.task_id)
+        is_waiting = other is not None and other.wanted and other.status.state is TaskState.NEW
+        if other is not None and is_waiting and _turn(view, other) < _turn(view, task):
+            yield other
+
+
+def address_holders(view: View, task: Task, old: Task) -> list[Task] | None:
+    """Return the tasks whose end gives a new task its addresses; None if no stop does.
+
+    On a full network, only `old`, the task that it replaces, makes room for it.
+    """
+    service = view.service(task.service_id)
+    if service is None or _why_unallocated(view, service) is not None:
+        return None
+    allocator, found = AddressAllocator(view), list[Task | Service]()
+    for attachment in task.requested_networks:
+        if (network := view.network(NetworkID(attachment.target))) is None:
+            return None
+        fixed = {family_of(text): text for text in fixed_addresses(task.spec, network.id)}
+        for pools in pools_by_family(network):
+            if address := fixed.get(family_of(pools[0].subnet)):
+                found += _other_holders(view, network, address, task)
+            elif allocator.allocate(network, pools) is None:
+                if not _frees_address(view, old, network, pools):
+                    return None
+                found.append(old)
+    tasks = [holder for holder in found if isinstance(holder, Task)]
+    return tasks if len(tasks) == len(found) else None
+
+
+def _frees_address(
+    view: View, task: Task, network: Network, pools: Sequence[NetworkPool]
+) -> bool:
+    """Whether a task has an address that these pools can assign after its end."""
+    attachments = (held for held in task.networks if held.network_id == network.id)
+    numbers = {address_to_int(address) for held in attachments for address in held.addresses}
+    ranges = [range_of_pool(network, pool) for pool in pools]
+    return any(
+        span.first <= number <= span.last
+        for number in numbers - reserved_addresses(view, network).keys()
+        for span in ranges
+    )
 
 
 def _why_unallocated(view: View, service: Service) -> str | None:
@@ -129,7 +191,19 @@ def _kept_attachments(
 
 
 def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:
-    """Return an error message if a task's fixed IP address is still in use.
+    """Return an error message if a task's fixed IP address is still in use."""
+    for holder in _other_holders(view, network, address, task):
+        return (
+            f"fixed address {address} of network {network.name} is still in use by"
+            f" {describe_holder(holder)}"
+        )
+    return None
+
+
+def _other_holders(
+    view: View, network: Network, address: str, task: Task
+) -> Iterator[Task | Service]:
+    """Yield the holders of a fixed IP address with which a task cannot share it.
 
     A task may share the address with the task it replaces, so its image can be pulled early, or
     with a task on a down node. The dispatcher sends only one such task to the nodes.
@@ -139,11 +213,7 @@ def _why_in_use(view: View, network: Network, address: str, task: Task) -> str |
         if not isinstance(holder, Task) or not (
             holder.id == awaited or is_on_down_node(view, holder)
         ):
-            return (
-                f"fixed address {address} of network {network.name} is still in use by"
-                f" {describe_holder(holder)}"
-            )
-    return None
+            yield holder
 
 
 def _with_prefix(address: str, pools: Sequence[NetworkPool]) -> str:

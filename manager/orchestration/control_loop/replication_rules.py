@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from manager.orchestration.control_loop.service_rules import frees_room
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
@@ -36,6 +37,16 @@ def volumes(event: Event, view: View) -> Iterable[str]:
             return ()
     is_used = isinstance(event.object, _OWN) or any(view.all_keyed(kind) for kind in _OWN)
     return (ALL,) if is_used else ()
+
+
+@on_change_of(Task)
+def _room(event: Event, view: View) -> Iterable[str]:
+    """Wake when a task leaves room for an update that waits to move its volume."""
+    may_wait = view.has_pending_tasks and view.all_keyed(ReplicatedVolume)
+    return (ALL,) if may_wait and frees_room(event.before, event.after) else ()
+
+
+roles = volumes | _room
 
 
 @on_change_of(*_KINDS)

@@ -192,25 +192,18 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
 @on_change_of(Task)
 def _freed_room(event: Event, view: View) -> Iterable[str]:
     """Wake the services whose tasks have found no node, when any task leaves or is to leave."""
-    if not _frees_room(event.before, event.after):
+    if not frees_room(event.before, event.after):
         return ()
     return dict.fromkeys(task.service_id for task in view.pending_tasks() if task.status.err)
 
 
-def _frees_room(before: object, after: object) -> bool:
-    """Whether a task on a node stops or goes, or one is refused whose old task may now stop."""
-    if not isinstance(before, Task):
+def frees_room(before: object, after: object) -> bool:
+    """Whether a task on a node stops or goes."""
+    if not isinstance(before, Task) or before.status.state < TaskState.ASSIGNED:
         return False
-    is_placed = before.status.state >= TaskState.ASSIGNED
     if not isinstance(after, Task):
-        return is_placed and not before.ended
-    if is_placed:
-        return (before.wanted, before.ended) != (after.wanted, after.ended)
-    is_refused = bool(after.status.err) and not before.status.err
-    return is_refused and is_prepared_first(after)
-
-
-prepared_task = tasks_or_their_node | _prepared_first | _freed_room
+        return not before.ended
+    return (before.wanted, before.ended) != (after.wanted, after.ended)
 
 
 @on_change_of(Node, NodeShutdown)
@@ -273,7 +266,7 @@ def scheduler(event: Event, view: View) -> Iterable[str]:
         relevant = node_changed(event)
     elif isinstance(event.object, Task):
         after = event.after
-        pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
+        pending = isinstance(after, Task) and after.status.state <= TaskState.PENDING
         relevant = (
             pending or task_changed(event) or bool(sidecar_rules.affected_services(event, view))
         )

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.replication import nodes, rules
+from manager.orchestration.replication.arrivals import Arrivals
 from manager.orchestration.replication.changes import (
     change,
     creation,
@@ -20,6 +21,7 @@ from manager.orchestration.replication.changes import (
 from manager.orchestration.replication.groups import VolumeGroup, all_groups
 from manager.orchestration.replication.primary_requests import grant
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
+from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_nodes import replication_of
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.state.view import View, incarnation_of, is_confirmed, is_shutting_down
@@ -44,14 +46,16 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     failures: list[Failure] = []
     deadlines: list[datetime] = []
     has_placed = False
-    for group in all_groups(view):
+    volume_groups = all_groups(view)
+    arrivals = Arrivals(view, volume_groups)
+    for group in volume_groups:
         roles = _Roles(view, group, now, ids)
         try:
             steps = roles.urgent_steps()
             if not steps and not has_placed:  # the next run sees the space that this one takes
                 steps = roles.new_nodes()
                 has_placed = bool(steps)
-            groups += steps or roles.swap() or roles.bookkeeping()
+            groups += steps or roles.swap(arrivals) or roles.bookkeeping()
         except Exception as error:  # noqa: BLE001 - one volume's error must not stop the others
             failures.append(Failure(group.volumes[0].id, error))
         deadlines += roles.deadlines
@@ -74,6 +78,7 @@ class _Roles:
         self._is_confirmed = len(self._volumes) == len(group.volumes)
         self._records = [volume.record for volume in self._volumes]
         self._sizes = {record.name: record.size for record in self._records}
+        self._group = group
         self._specs = group.specs
         self._now = now
         self._ids = ids
@@ -202,13 +207,15 @@ class _Roles:
         helpful = [node for node in able if is_stuck and self._can_run(node)]
         return next(iter(helpful or (able if is_due else ())), kept)
 
-    def swap(self) -> list[Group]:
+    def swap(self, arrivals: Arrivals) -> list[Group]:
         """Begin, finish or cancel a planned swap of roles."""
         if not self._is_confirmed:
             return []
         view, node = self._view, self._wanted_primary()
         moving = [volume for volume in self._volumes if volume.record.primary != node]
         is_ready = all(self._can_hand_over(volume.record, node) for volume in moving)
+        if is_ready and moving and all(self._is_moved_by_update(v.record) for v in moving):
+            is_ready = arrivals.take(self._group, node)
         changed = [
             (volume, replace(volume.record, successor=successor))
             for volume in self._volumes
@@ -222,6 +229,17 @@ class _Roles:
             return []
         swapped = ((volume, rules.handed_over(volume.record, node)) for volume in moving)
         return self._changing(swapped, f"hand over to {hostname_of(view, moving[0], node)}")
+
+    def _is_moved_by_update(self, record: VolumeRecord) -> bool:
+        """Whether only a new spec asks for a swap, which would stop running tasks."""
+        view, primary = self._view, record.primary
+        return (
+            record.successor is None
+            and view.keyed(VolumeRequest, record.name) is None
+            and self._is_active(primary)
+            and not (self._can_run(primary) or is_shutting_down(view, primary))
+            and any(task.wanted for task in users_of(view, (record.name,), primary))
+        )
 
     def _can_hand_over(self, record: VolumeRecord, node: NodeID) -> bool:
         holds = self._view.all_keyed(VolumeHold)

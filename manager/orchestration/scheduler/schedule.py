@@ -9,40 +9,35 @@ PENDING and shows the reason.
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
-from functools import cached_property, partial
+from functools import partial
 from itertools import chain, filterfalse, islice
 from math import inf
 from zlib import crc32
 
 import msgspec
 
-from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
-from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
+from manager.orchestration.scheduler.move_targets import only_on, target_of
+from manager.orchestration.scheduler.node_choices import NodeChoices, spreads
 from manager.orchestration.scheduler.path_pins import placement_of, written_paths
 from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.replicated_volumes import volumes_to_create
-from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import Rank, SpreadTree, label_readers
 from manager.orchestration.scheduler.volume_hosts import (
-    VolumeHosts,
     has_local_data,
     pinned_volumes,
     why_volume_is_busy,
 )
 from manager.orchestration.slots.transitions import stop
 from manager.state.node_fit.filters import Demand, Filter, demand_of
-from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
 from manager.state.serving import awaits_successor, is_down
 from manager.state.sidecars import shares_namespaces
 from manager.state.slot_marks import kept_predecessor
-from manager.state.start_failures import avoided_nodes
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, Task, TaskStatus
-from shoal.model.services.resources import claim_generic
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import StoredCause, Why, ended_with_host
@@ -130,20 +125,12 @@ class SchedulingPass:
         self._trial = () if trial is None else (trial,)
         self._view = view
         self._now = now
-        self._load = Load(view)
+        self._choices = NodeChoices(view, now)
+        self._load = self._choices.load
         self._nodes: Sequence[Node] = tuple(view.nodes())
         self._failed: dict[GroupKey, dict[NodeID, int]] = {}
         self._assigned: dict[ServiceID, list[Task]] = {}
-        self._apps = AppNodes(view)
         self.failures: list[Failure] = []
-
-    @cached_property
-    def _volumes(self) -> VolumeHosts:
-        return VolumeHosts(self._view)
-
-    @cached_property
-    def _sidecars(self) -> SidecarPlacement:
-        return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Call `schedule`; on an exception, keep the tasks pending with the error."""
@@ -155,12 +142,22 @@ class SchedulingPass:
             yield from keep_pending(tasks, why, self._now)
 
     def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """Place the pending tasks of one (service, spec version).
+        """Place the pending tasks of one (service, spec version)."""
+        reserved, others = self._choices.reserved, list[Task]()
+        for task in tasks:
+            if not reserved.has_room_for(task):
+                others.append(task)
+                continue
+            with reserved.lent_to(task):
+                yield from self._schedule_in_free_room([task])
+        if others:
+            yield from self._schedule_in_free_room(others)
 
-        A task that starts only after its predecessor has stopped may take that one's room.
-        """
+    def _schedule_in_free_room(self, tasks: Sequence[Task]) -> Iterable[Group]:
+        """A task that starts only after its predecessor's end may take that one's room."""
+        service = tasks[0].service_id
         pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
-        assigned = self._assigned.get(tasks[0].service_id, ())
+        assigned = (*self._assigned.get(service, ()), *self._choices.reserved.tasks_of(service))
         counts, others = ReplicaCounts(self._view, tasks, assigned), list[Task]()
         with self._load.without_tasks([old for _, old in pairs if old is not None]):
             for task, old in pairs:
@@ -199,13 +196,16 @@ class SchedulingPass:
 
         others = []
         for task in tasks:
-            target = None if self._trial else target_of(self._view, task)
+            target = None if self._trial else self._target(task)
             groups = list(place([task], (*filters, only_on(target)))) if target else []
             if groups and assigned_nodes(groups, [task]):
                 yield from groups
             else:
                 others.append(task)
         yield from place(others, filters)
+
+    def _target(self, task: Task) -> NodeID | None:
+        return self._choices.reserved.node_of(task) or target_of(self._view, task)
 
     def _place_with_sidecars(
         self,
@@ -215,15 +215,15 @@ class SchedulingPass:
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
         """Place a task that is a sidecar or has sidecars."""
-        if (why := self._sidecars.why_owner_is_missing(task)) is not None:
+        if (why := self._choices.sidecars.why_owner_is_missing(task)) is not None:
             is_coming = why.kind is Why.WAITS_FOR_OWNER and why.inner is None
             yield from () if is_coming else self._keep_pending(task, why)
             return
-        filters = (self._sidecars.node_filter(task), *filters)
+        filters = (self._choices.sidecars.node_filter(task), *filters)
         groups = list(self._place_all([task], demand, filters, tasks_per_node))
         yield from groups
         if not assigned_nodes(groups, [task]) and is_sidecar(task.service_spec):
-            yield from self._sidecars.move_owners(task, self._now)
+            yield from self._choices.sidecars.move_owners(task, self._now)
 
     def _place_all(
         self,
@@ -247,40 +247,15 @@ class SchedulingPass:
                 return self._place_with_volumes(some, demand, checks, tasks_per_node)
             return self._place(some, self._nodes, demand, checks, tasks_per_node)
 
-        if not self._apps.has_rules(first):
+        if not self._choices.apps.has_rules(first):
             yield from place(free, filters)
             return
         for task in free:
-            choice = self._choice_of_app(task, demand, filters)
+            choice = self._choices.choice_of_app(task, demand, filters)
             if choice.wait:
                 yield from self._keep_pending(task, choice.wait)
             else:
                 yield from place([task], (*filters, choice.filter))
-
-    def _choice_of_app(self, task: Task, demand: Demand, filters: Sequence[Filter]) -> Choice:
-        refused = partial(self._refused, demand, filters)
-        avoided = self._avoided(task)
-        if not has_local_data(self._view, task):
-            return self._apps.choose(task, refused, None, avoided)
-        required = self._volumes.required(task, spreads=_spreads(task, demand))
-        return self._apps.choose(
-            task,
-            lambda node: refused(node) or self._volumes.why_outdated(task, node),
-            frozenset.intersection(*required.values()) if required else None,
-            avoided,
-        )
-
-    def _avoided(self, task: Task) -> set[NodeID]:
-        view, now = self._view, self._now
-        return avoided_nodes(view, task, now) | failed_targets(view, task, now)
-
-    def _refused(
-        self, demand: Demand, filters: Sequence[Filter], host: NodeID
-    ) -> StoredCause | None:
-        node = self._view.node(host)
-        if node is None:
-            return Why.OTHER("node was removed")
-        return refusal(demand, node, self._load, filters)
 
     def _place_with_volumes(
         self,
@@ -290,7 +265,8 @@ class SchedulingPass:
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
         """Place tasks on their volumes' nodes. A new volume follows its first task."""
-        spreads, refused = _spreads(tasks[0], demand), partial(self._refused, demand, filters)
+        is_spread = spreads(tasks[0], demand)
+        refused = partial(self._choices.refused, demand, filters)
 
         def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
             return self._place_on_current_copies(some, nodes, demand, filters, tasks_per_node)
@@ -299,7 +275,7 @@ class SchedulingPass:
             """Place the tasks whose volumes exist, and return the others."""
             others = []
             for task in some:
-                required = self._volumes.required(task, spreads=spreads)
+                required = self._choices.volumes.required(task, spreads=is_spread)
                 if not required:
                     others.append(task)
                     continue
@@ -308,7 +284,7 @@ class SchedulingPass:
                 if nodes := [n for h in hosts if not refusals[h] and (n := self._view.node(h))]:
                     yield from place([task], nodes)
                 else:
-                    why = self._volumes.explain(task, required, refusals)
+                    why = self._choices.volumes.explain(task, required, refusals)
                     yield from self._keep_pending(task, why)
             return others
 
@@ -317,8 +293,8 @@ class SchedulingPass:
             return
         preferred = [
             n
-            for n in self._volumes.preferred(new[0], self._nodes)
-            if not refused(n.id) and not self._volumes.why_outdated(new[0], n.id)
+            for n in self._choices.volumes.preferred(new[0], self._nodes)
+            if not refused(n.id) and not self._choices.volumes.why_outdated(new[0], n.id)
         ]
         yield from place(new[:1], preferred or self._nodes)
         rest = yield from at_volumes(new[1:])
@@ -337,7 +313,9 @@ class SchedulingPass:
         unaffected = []
         for task in tasks:
             outdated = {
-                n.id: why for n in nodes if (why := self._volumes.why_outdated(task, n.id))
+                n.id: why
+                for n in nodes
+                if (why := self._choices.volumes.why_outdated(task, n.id))
             }
             if not outdated:
                 unaffected.append(task)
@@ -386,7 +364,7 @@ class SchedulingPass:
             tree.count(
                 (n, self._load.tasks_of(n.id, service) - leaving.get(n.id, 0)) for n in up
             )
-        avoided = self._avoided(tasks[0])
+        avoided = self._choices.avoided(tasks[0])
         preferred = (node for node in _rotated(nodes, tasks[0]) if node.id not in avoided)
         last_resort = (node for node in nodes if node.id in avoided)
         enough = len(self._nodes) if readers else ENOUGH_NODES
@@ -461,23 +439,19 @@ class SchedulingPass:
     ) -> Iterable[Group]:
         why = None if self._trial else why_volume_is_busy(self._view, task, node.id)
         if why is None and is_sidecar(task.service_spec):
-            why = self._sidecars.why_ports_are_busy(task, node)
+            why = self._choices.sidecars.why_ports_are_busy(task, node)
         if why is not None:
             yield from self._keep_pending(task, why)
             return
-        wanted = demand.resources
-        generic = task.generic_resources
-        if wanted.generic_resources:
-            free = self._load.available(node, generic=True)
-            generic = claim_generic(wanted.generic_resources, free) or ()
-        self._load.place(node.id, task, wanted, generic, demand.host_ports)
-        self._apps.add(task, node.id)
+        usage = self._load.claim(node, demand.resources, demand.host_ports)
+        self._load.place(task, usage)
+        self._choices.apps.add(task, node.id)
         if demand.max_replicas:
             tasks_per_node[node.id] = tasks_per_node.get(node.id, 0) + 1
         changed = msgspec.structs.replace(
             task,
             node_id=node.id,
-            generic_resources=generic,
+            generic_resources=usage.generic,
             updated_at=self._now,
             status=TaskStatus(
                 state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
@@ -485,11 +459,12 @@ class SchedulingPass:
         )
         self._assigned.setdefault(task.service_id, []).append(changed)
         changes: list[Change] = [Update(changed)]
+        changes += self._choices.reserved.assigned(changed, node, self._now)
         if shares_namespaces(self._view, task.service_spec):
-            self._sidecars.add(task, node)
-            changes += self._sidecars.pairing(task, node, self._now)
+            self._choices.sidecars.add(task, node)
+            changes += self._choices.sidecars.pairing(task, node, self._now)
         if pinned_volumes(self._view, task):
-            self._volumes.add(changed)
+            self._choices.volumes.add(changed)
         if pinned_volumes(self._view, task) or written_paths(self._view, task.service_spec):
             changes.extend(self._stop_lost_predecessor(task))
         yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
@@ -507,11 +482,6 @@ class SchedulingPass:
 
     def _keep_pending(self, task: Task, why: StoredCause) -> Iterable[Group]:
         return keep_pending([task], why, self._now)
-
-
-def _spreads(task: Task, demand: Demand) -> bool:
-    """Whether the task's spec implies replicas on different nodes."""
-    return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
 
 
 def _replaced_by_update(view: View, tasks: Sequence[Task]) -> Counter[NodeID]:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
+from manager.orchestration.tasks.slots import why_it_must_leave
 from manager.state.keyed_changes import insert
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
@@ -39,7 +40,7 @@ from shoal.model.states import NodeState, TaskState
 from shoal.model.stored_causes import StoredCause, Why, parse_cause
 
 
-class _Member(msgspec.Struct, frozen=True):
+class SharedSlot(msgspec.Struct, frozen=True):
     """A slot that must share a node with other slots, and the resources it needs.
 
     Attributes:
@@ -96,7 +97,7 @@ class SidecarPlacement:
 
     def suitable_nodes(self, task: Task) -> set[NodeID]:
         """Return the nodes that can run the task with all its owners and sidecars."""
-        refusals = self._refusals(self._members(task))
+        refusals = self._refusals(_members(self._view, task))
         return {node.id for node in self._view.nodes() if node.id not in refusals}
 
     def why_ports_are_busy(self, task: Task, node: Node) -> StoredCause | None:
@@ -131,7 +132,9 @@ class SidecarPlacement:
 
     def move_owners(self, task: Task, now: datetime) -> Iterator[Group]:
         """Mark an unplaceable sidecar's owners to move, if another node suits them all."""
-        roots = [root for member in self._members(task) for root in _movable_tasks(member)]
+        roots = [
+            root for member in _members(self._view, task) for root in _movable_tasks(member)
+        ]
         if not roots or not all(self._is_reachable(root) for root in roots):
             return
         suitable = self.suitable_nodes(task)
@@ -178,15 +181,18 @@ class SidecarPlacement:
         """Map nodes that cannot run this task's sidecars to the reason.
 
         If that excludes all nodes, the owner runs alone, unless a new volume would pin it
-        there.
+        there. An update does not leave a running sidecar behind for lack of room.
         """
-        members = self._members(task) if task.slot else []
+        members = _members(self._view, task) if task.slot else []
         refusals = self._refusals(members)
         suitable = [node.id for node in self._view.nodes() if node.id not in refusals]
         if not suitable:
             volumes = pinned_volumes(self._view, task)
             is_new = volumes and not self._volumes.required(task, spreads=False)
-            return refusals if is_new else {}
+            if is_new or not self._would_end_sidecar(task):
+                return refusals if is_new else {}
+            full = (Why.NOT_ENOUGH, Why.PORT_IN_USE)
+            return {node: why for node, why in refusals.items() if why.find(*full)}
         for member in members:
             if member.task.service_id == task.service_id or is_sidecar(
                 member.task.service_spec
@@ -199,7 +205,14 @@ class SidecarPlacement:
                     return {node.id: why for node in self._view.nodes() if node.id != anchor}
         return refusals
 
-    def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, StoredCause]:
+    def _would_end_sidecar(self, task: Task) -> bool:
+        view = self._view
+        old = view.task(task.replaces) if task.replaces is not None else None
+        if old is None or not is_living(old) or why_it_must_leave(view, old) is not None:
+            return False
+        return any(slot.living for slot in sidecar_slots(view, task))
+
+    def _refusals(self, members: Sequence[SharedSlot]) -> dict[NodeID, StoredCause]:
         """Map each node that cannot run all `members` together to the reason."""
         nodes, found = list(self._view.nodes()), dict[NodeID, StoredCause]()
         for member in members:
@@ -220,7 +233,7 @@ class SidecarPlacement:
         return found
 
     def _refusal(
-        self, member: _Member, node: Node, required: Mapping[str, frozenset[NodeID]]
+        self, member: SharedSlot, node: Node, required: Mapping[str, frozenset[NodeID]]
     ) -> StoredCause | None:
         demand = member.demand
         if member.is_on(node):
@@ -244,54 +257,72 @@ class SidecarPlacement:
             )
         return choice.filter(demand, node, self._load)
 
-    def _members(self, task: Task) -> list[_Member]:
-        """Return the task's slot and all slots that share namespaces with it."""
-        slots = [(task.service_spec.name, task.slot)]
-        members = []
-        for name, slot in slots:  # grows during the loop
-            if (service := self._view.service_named(name)) is not None:
-                members.append(self._member(service, slot))
-                slots += [new for new in self._linked_slots(service, slot) if new not in slots]
-        return sorted(members, key=lambda member: member.task.name)
-
-    def _linked_slots(self, service: Service, slot: int) -> Iterator[tuple[str, int]]:
-        view = self._view
-        for owner in filter(None, map(view.service_named, owner_names(service.spec))):
-            is_replicated = mode_of(owner.spec) is Mode.REPLICATED
-            yield owner.spec.name, owner_slot(view, owner, slot) if is_replicated else 0
-        if not slot or slot not in (slots := slots_of(view, service)):
-            return
-        first, step = slots.index(slot) + 1, max(replicas_of(service.spec), 1)
-        for sidecar in view.sidecars_of(service.spec.name):
-            spec = sidecar.spec
-            count = job_size(spec).concurrent if is_job(spec) else replicas_of(spec)
-            yield from ((spec.name, number) for number in range(first, count + 1, step))
-
-    def _member(self, service: Service, slot: int) -> _Member:
-        living, per_node = [], dict[NodeID, int]()
-        for task in self._view.tasks_of_service(service.id):
-            if task.node_id is None or not is_living(task):
-                continue
-            if task.slot == slot:
-                living.append(task)
-            else:
-                per_node[task.node_id] = per_node.get(task.node_id, 0) + 1
-        next_task = Task(
-            id=TaskID(""),
-            service_id=service.id,
-            spec_version=service.spec_version,
-            service_spec=service.spec,
-            slot=slot,
-        )
-        return _Member(next_task, demand_of(service.spec, per_node), living)
-
     def _is_reachable(self, task: Task) -> bool:
         """Whether the task's node is ready and connected."""
         node = self._view.node(task.node_id) if task.node_id is not None else None
         return node is not None and node.state is NodeState.READY and node.lost_since is None
 
 
-def _movable_tasks(member: _Member) -> list[Task]:
+def sidecar_slots(view: View, owner: Task) -> list[SharedSlot]:
+    """Return the slots of the sidecars that follow a replica, except completed ones."""
+    spec = owner.service_spec
+    if not owner.slot or not view.sidecars_of(spec.name) or is_sidecar(spec):
+        return []
+    return [
+        member
+        for member in _members(view, owner)
+        if is_sidecar(member.task.service_spec)
+        if any(
+            task.slot == member.task.slot and is_living(task)
+            for task in view.tasks_of_service(member.task.service_id)
+        )
+    ]
+
+
+def _members(view: View, task: Task) -> list[SharedSlot]:
+    """Return the task's slot and all slots that share namespaces with it."""
+    slots = [(task.service_spec.name, task.slot)]
+    members = []
+    for name, slot in slots:  # grows during the loop
+        if (service := view.service_named(name)) is not None:
+            members.append(_member(view, service, slot))
+            slots += [new for new in _linked_slots(view, service, slot) if new not in slots]
+    return sorted(members, key=lambda member: member.task.name)
+
+
+def _linked_slots(view: View, service: Service, slot: int) -> Iterator[tuple[str, int]]:
+    for owner in filter(None, map(view.service_named, owner_names(service.spec))):
+        is_replicated = mode_of(owner.spec) is Mode.REPLICATED
+        yield owner.spec.name, owner_slot(view, owner, slot) if is_replicated else 0
+    if not slot or slot not in (slots := slots_of(view, service)):
+        return
+    first, step = slots.index(slot) + 1, max(replicas_of(service.spec), 1)
+    for sidecar in view.sidecars_of(service.spec.name):
+        spec = sidecar.spec
+        count = job_size(spec).concurrent if is_job(spec) else replicas_of(spec)
+        yield from ((spec.name, number) for number in range(first, count + 1, step))
+
+
+def _member(view: View, service: Service, slot: int) -> SharedSlot:
+    living, per_node = [], dict[NodeID, int]()
+    for task in view.tasks_of_service(service.id):
+        if task.node_id is None or not is_living(task):
+            continue
+        if task.slot == slot:
+            living.append(task)
+        else:
+            per_node[task.node_id] = per_node.get(task.node_id, 0) + 1
+    next_task = Task(
+        id=TaskID(""),
+        service_id=service.id,
+        spec_version=service.spec_version,
+        service_spec=service.spec,
+        slot=slot,
+    )
+    return SharedSlot(next_task, demand_of(service.spec, per_node), living)
+
+
+def _movable_tasks(member: SharedSlot) -> list[Task]:
     """Return a member's only task, unless it is a sidecar or already moving."""
     if is_sidecar(member.task.service_spec) or not member.task.slot or len(member.living) != 1:
         return []

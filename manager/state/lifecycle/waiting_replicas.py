@@ -180,7 +180,8 @@ class _Room:
             return nodes
         if (node := next(filter(self._fits, nodes), None)) is None:
             return ()
-        self.load.place(node.id, task, self._demand.resources, (), self._demand.host_ports)
+        demand = self._demand
+        self.load.place(task, self.load.claim(node, demand.resources, demand.host_ports))
         self._tasks_per_node[node.id] += 1
         return (node,)
 

@@ -27,7 +27,7 @@ from shoal.model.nodes.plugins import (
 )
 from shoal.model.objects import Node
 from shoal.model.services.constraints import Constraint, first_unmet, parse_all
-from shoal.model.services.resources import missing_resource, reservations_of
+from shoal.model.services.resources import NOTHING_RESERVED, missing_resource, reservations_of
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState
@@ -53,6 +53,11 @@ class Demand(msgspec.Struct, frozen=True, kw_only=True):
     plugins: tuple[str, ...] = ()
     tasks_per_node: Mapping[NodeID, int] = msgspec.field(default_factory=dict)
     invalid_placement: str = ""
+
+    @property
+    def needs_room(self) -> bool:
+        """Whether tasks of other services can keep these from a node."""
+        return bool(self.host_ports) or self.resources != NOTHING_RESERVED
 
 
 def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand:

@@ -6,7 +6,7 @@ nodes that get no task, so a pass over thousands of nodes stays fast.
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -15,11 +15,14 @@ from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.services.resources import (
+    NOTHING_RESERVED,
     FreeResources,
+    claim_generic,
     free_generic_resources,
     reservations_of,
 )
 from shoal.model.spec.task import GenericResource, Resources
+from shoal.model.states import TaskState
 
 _NO_DESCRIPTION = NodeDescription()
 
@@ -36,12 +39,35 @@ class PassTotals(msgspec.Struct):
     named: dict[tuple[str, str], int] = msgspec.field(default_factory=dict)
 
 
+class Usage(NamedTuple):
+    """The room that a task takes on a node. `generic` are the resources that it has claimed."""
+
+    node: NodeID
+    reserved: Resources
+    generic: tuple[GenericResource, ...]
+    ports: frozenset[tuple[str, int]]
+
+
+def usage_of(task: Task) -> Usage | None:
+    """Return a task's part of its node's totals; if it stops, only what is exclusive."""
+    if task.node_id is None or task.ended or task.status.state < TaskState.ASSIGNED:
+        return None
+    ports = frozenset(
+        (protocol_of(port), port.published_port)
+        for port in host_ports(task.service_spec)
+        if port.published_port
+    )
+    reserved = reservations_of(task.spec) if task.wanted else NOTHING_RESERVED
+    return Usage(task.node_id, reserved, task.generic_resources, ports)
+
+
 class Load:
     """The used and free resources of each node during one pass."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._placed: dict[NodeID, PassTotals] = {}
+        self.placed_tasks = 0
 
     def is_shutting_down(self, node: NodeID) -> bool:
         return is_shutting_down(self._view, node)
@@ -82,17 +108,19 @@ class Load:
             free.memory_bytes -= placed.memory_bytes
         return free
 
-    def place(
-        self,
-        node: NodeID,
-        task: Task,
-        wanted: Resources,
-        generic: tuple[GenericResource, ...],
-        ports: frozenset[tuple[str, int]],
-    ) -> None:
+    def claim(self, node: Node, wanted: Resources, ports: frozenset[tuple[str, int]]) -> Usage:
+        """Return the room that a task would take on a node on which it fits."""
+        generic: tuple[GenericResource, ...] = ()
+        if wanted.generic_resources:
+            free = self.available(node, generic=True)
+            generic = claim_generic(wanted.generic_resources, free) or ()
+        return Usage(node.id, wanted, generic, ports)
+
+    def place(self, task: Task, usage: Usage) -> None:
         """Add a task that this pass assigns to a node."""
-        self._add_task(node, task, 1)
-        self._add_resources(node, wanted, generic, ports, 1)
+        self.placed_tasks += 1
+        self._add_task(usage.node, task, 1)
+        self.count(usage, 1)
 
     @contextmanager
     def without_tasks(self, tasks: Sequence[Task]) -> Iterator[None]:
@@ -107,35 +135,26 @@ class Load:
                 self._add_task(node, task, 1)
 
     @contextmanager
-    def without_resources_of(self, task: Task) -> Iterator[None]:
-        """Count a task's resources and ports as free, for one that starts after its end."""
-        ports = frozenset(
-            (protocol_of(port), port.published_port)
-            for port in host_ports(task.service_spec)
-            if port.published_port
-        )
-        held = (reservations_of(task.spec), task.generic_resources, ports)
-        node = NodeID(task.node_id or "")
-        self._add_resources(node, *held, -1)
+    def without_resources_of(self, *tasks: Task) -> Iterator[None]:
+        """Count these tasks' resources and ports as free, for one that starts after them."""
+        usages = [usage for task in tasks if (usage := usage_of(task)) is not None]
+        for usage in usages:
+            self.count(usage, -1)
         try:
             yield
         finally:
-            self._add_resources(node, *held, 1)
+            for usage in usages:
+                self.count(usage, 1)
 
     def _add_task(self, node: NodeID, task: Task, sign: int) -> None:
         placed = self._placed.setdefault(node, PassTotals())
         placed.tasks += sign
         _merge(placed.by_service, {task.service_id: sign})
 
-    def _add_resources(
-        self,
-        node: NodeID,
-        wanted: Resources,
-        generic: tuple[GenericResource, ...],
-        ports: frozenset[tuple[str, int]],
-        sign: int,
-    ) -> None:
-        placed = self._placed.setdefault(node, PassTotals())
+    def count(self, usage: Usage, sign: int) -> None:
+        """Take room on a node (sign 1), or free it (sign -1)."""
+        node, wanted, generic, ports = usage
+        placed = self._placed.get(node) or self._placed.setdefault(node, PassTotals())
         placed.nano_cpus += sign * wanted.nano_cpus
         placed.memory_bytes += sign * wanted.memory_bytes
         _merge(placed.host_ports, dict.fromkeys(ports, sign))

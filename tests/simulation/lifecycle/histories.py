@@ -326,6 +326,22 @@ async def global_backend_without_a_health_check_gets_another_node(owner: Owner) 
     await owner.activate("n2")
 
 
+@history()
+async def two_updates_count_on_the_same_room(owner: Owner) -> None:
+    worker = replace(WORKER, memory=4, order="stop-first")
+    await owner.deploy(file := {"worker": worker, "mailer": replace(worker, image="mailer")})
+    await owner.deploy(changed(changed(file, "worker", memory=6), "mailer", memory=6))
+
+
+@history(nodes=2)
+async def two_services_swap_their_full_nodes(owner: Owner) -> None:
+    worker = replace(WORKER, memory=6, order="stop-first", node="n1")
+    mailer = replace(worker, image="mailer", node="n2")
+    await owner.deploy(file := {"worker": worker, "mailer": mailer})
+    swap = await owner.deploy(changed(changed(file, "worker", node="n2"), "mailer", node="n1"))
+    assert swap.exit_code == 0, swap.result
+
+
 # -- rule 3
 
 

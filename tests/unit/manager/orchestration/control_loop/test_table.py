@@ -93,7 +93,7 @@ def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
         "update": ["s1"],
         "subnets": [""],
         "schedule": [""],
-        "in place": [""],
+        "replacements": [""],
         "rebalance": ["s1", "s2"],
     }
 
@@ -120,7 +120,6 @@ def test_task_wakes_its_service_only_on_relevant_changes() -> None:
         "uptimes",
         "app rollbacks",
         "update",
-        "image first",
         "start",
         "rebalance",
         "reaper",

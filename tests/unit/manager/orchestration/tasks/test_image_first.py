@@ -286,7 +286,7 @@ def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
     assert [task.node_id for task in cluster.running(service.id)] == [other]
 
 
-def test_old_task_on_a_paused_node_stops_once_another_service_has_left_its_port() -> None:
+def test_old_task_keeps_running_while_its_replicated_volume_stays_on_a_paused_node() -> None:
     def change(name: str, number: int) -> None:
         service, port = (
             cluster.tables.service_named(name),
@@ -309,7 +309,7 @@ def test_old_task_on_a_paused_node_stops_once_another_service_has_left_its_port(
         change(name, number)
     cluster.run(20)
     running = cluster.running(cluster.tables.service_named("db").id)
-    assert paused.id not in [task.node_id for task in running]
+    assert [task.node_id for task in running] == [paused.id]
 
 
 @pytest.mark.parametrize("order", [("api", "db"), ("db", "api")])
