@@ -27,7 +27,7 @@ from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, s
 from manager.orchestration.tasks.update_rules import rule_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import is_deployed_app
-from manager.state.sidecars import is_blocked
+from manager.state.sidecars import is_blocked, joined_tasks
 from manager.state.slot_marks import is_prepared_first
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import UpdateRule, is_job, update_rule
@@ -116,7 +116,12 @@ class Turns:
         return not make.has_passed(since + limit + make.view.stalled_since(since))
 
     def _awaits_turn(self, task: Task) -> bool:
-        return task.desired_state is TaskState.READY and task.id not in self._watched
+        """A sidecar's new task waits with its owner's."""
+        owners = filter(None, joined_tasks(self._make.view, task).values())
+        return any(
+            held.desired_state is TaskState.READY and held.id not in self._watched
+            for held in (task, *owners)
+        )
 
 
 def _finds_no_node(task: Task) -> bool:
