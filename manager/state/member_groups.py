@@ -4,9 +4,10 @@ from collections import deque
 from collections.abc import Container, Iterable, Mapping
 
 from manager.state.view import View
-from shoal.model.apps.members.groups import MemberGroup, member_groups
+from shoal.model.apps.members.groups import MemberGroup, certain_members, member_groups
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ConfigID
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 
 _Input = tuple[list[ServiceSpec], dict[str, bytes]]
@@ -49,3 +50,11 @@ def specs_after(
     """Return an app's specs by name, as they are after a deploy."""
     specs = (*(service.spec for service in view.services_of_app(app)), *written)
     return {spec.name: spec for spec in specs if spec.name not in removed}
+
+
+def is_certain_member(view: View, service: Service) -> bool:
+    """Whether the service is certainly the member of a cluster."""
+    if (group := group_of(view, service.spec)) is None:
+        return False
+    others = view.services_of_app(app_of(service.spec.labels))
+    return service.spec.name in certain_members(group, {s.spec.name: s.spec for s in others})

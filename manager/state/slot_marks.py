@@ -1,7 +1,7 @@
 """Reads the marks that the leader leaves on the tasks of a slot. Pure.
 
 A stored task has no field for its part in a replacement, and leaders of earlier releases must
-be able to continue one. So four texts of `Task.reason` have a meaning, and only this module
+be able to continue one. So a few texts of `Task.reason` have a meaning, and only this module
 reads them. `manager.orchestration.slots` writes them, and derives a slot's state from them.
 """
 
@@ -36,6 +36,17 @@ def stands_by(task: Task) -> bool:
 def had_ended(task: Task) -> bool:
     """Whether the task had already ended when the leader gave it up."""
     return _mark(task) is Why.ENDED
+
+
+def stays_ended(task: Task) -> bool:
+    """Whether only a command fills the task's slot again, whatever its restart policy says."""
+    # COMPAT(peer 0.6): A leader before 0.7 fills it at once.
+    return not task.wanted and _mark(task) in (Why.EXITED_BESIDE_OTHERS, Why.DEPLOY_GAVE_UP)
+
+
+def was_given_up(task: Task) -> bool:
+    """Whether the task of a job was stopped because its deploy has failed."""
+    return _mark(task) is Why.DEPLOY_GAVE_UP
 
 
 def _mark(task: Task) -> Why:

@@ -88,6 +88,8 @@ class Why(Enum):
     STANDS_BY = "stands by in case its successor fails"  # that update has replaced it
     IMAGE_FIRST = "update; the old task stops once this one is prepared"
     ENDED = "ended"  # it had ended before a manager gave it up
+    EXITED_BESIDE_OTHERS = "exited with status 0 before the other replicas"
+    DEPLOY_GAVE_UP = "its deploy has failed, so it does not start"
     # The message of an update, or of a rollout's failure.
     UPDATE_PAUSED = "update paused due to failure or early termination of task {detail}"
     ROLLBACK_PAUSED = "rollback paused due to failure or early termination of task {detail}"

@@ -20,8 +20,8 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.orchestration.tasks.slots import unreachable
 from manager.orchestration.updates.journal_entries import entries_of
-from manager.state.lifecycle.ended_services import why_not_started
 from manager.state.lifecycle.job_runs import blocking_run
+from manager.state.lifecycle.role_table import Occasion, command_for, ruling
 from manager.state.pauses import CRON_JOBS
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks, is_down, is_unhealthy
@@ -102,7 +102,7 @@ def service_status(
     if activity := data_activity(view, service):
         message = f"the rollout is {activity}, and the app starts again afterwards"
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
-    running = max(tasks.ready, of_any_spec)
+    running = max(tasks.ready - _ended_replicas(service, tasks), of_any_spec)
     return ServiceStatus(
         name=short_name(service.spec),
         id=service.id,
@@ -123,11 +123,18 @@ def service_status(
     )
 
 
+def _ended_replicas(service: Service, tasks: Readiness) -> int:
+    """Count the replicas of an app's service that have exited with 0 while others run."""
+    is_service = app_of(service.spec.labels) and not is_job(service.spec)
+    return len(tasks.completed) if is_service and tasks.running else 0
+
+
 def _has_ended(view: View, service: Service, tasks: Readiness) -> bool:
     if is_job(service.spec) or not app_of(service.spec.labels):
         return False
-    has_exited = bool(tasks.completed) and not why_not_started(view, service, tasks.completed)
-    return has_exited or bool(tasks.given_up)
+    if tasks.given_up or not tasks.completed:
+        return bool(tasks.given_up)
+    return ruling(view, service, Occasion.START, tasks.completed).runs
 
 
 def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
@@ -161,6 +168,11 @@ def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str
     if tasks.is_ready:
         if _has_failed_update(view, service):
             return "running", "its last update was rolled back"
+        if ended := _ended_replicas(service, tasks):
+            return "running", (
+                f"{ended} of {tasks.desired} replicas exited with status 0;"
+                f" {command_for('app start', service.spec)} starts them again"
+            )
         state = "completed" if tasks.completed and not tasks.running else "running"
         return state, BECAME_JOB if is_one_shot(service.spec) else ""
     if tasks.lacks_nodes:
@@ -169,8 +181,8 @@ def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str
         return "failing" if is_unhealthy(tasks.blocked) else "waiting", trouble_of(
             tasks.blocked
         )
-    if tasks.crashed:
-        return "failing", trouble_of(max(tasks.crashed, key=creation_order))
+    if failed := (*tasks.crashed, *tasks.given_up):
+        return "failing", trouble_of(max(failed, key=creation_order))
     return "starting", ""
 
 

@@ -1,19 +1,23 @@
 """Chooses which of an app's ended services a start runs again. Pure."""
 
 from collections.abc import Collection, Iterable
-from shlex import quote
 
 from msgspec import Struct, field
 
 from manager.apps.plan.reruns import NeedsAdmin
-from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.ended_services import (
+from manager.orchestration.tasks.readiness import Readiness, readiness_of
+from manager.state.lifecycle.new_data import new_data
+from manager.state.lifecycle.role_table import (
+    Occasion,
+    command_for,
+    dependencies_of,
+    exit_notice,
     left_to_admin,
-    starts_with_deploy,
-    why_not_started,
+    other_data_notice,
+    ruling,
 )
 from manager.state.view import View, is_stopped
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.objects import Service
 
@@ -38,44 +42,57 @@ def choose_ended(
     named: Collection[str],
     needs_admin: NeedsAdmin,
     *,
-    is_whole_start: bool,
+    restarts: bool,
+    is_whole_app: bool,
 ) -> EndedChoice:
-    """Choose among the services of a start; the user has `named` some of them.
-
-    Only the start of a whole app repeats what may be finished work, without being told to.
-    """
+    """Choose among the services of a start or restart; the user has `named` some of them."""
     choice = EndedChoice()
     for service in (service for service in services if not job_schedule(service.spec)):
-        tasks, name, key = (
+        tasks, spec, is_named = (
             readiness_of(view, service),
-            service.spec.name,
-            short_name(service.spec),
+            service.spec,
+            service.spec.name in named,
         )
-        target = quote(f"{app_of(service.spec.labels)}/{key}")
-        to_start = f"To run it again, use `shoal app start {target}`"
-        has_ended = tasks.given_up or (tasks.completed and not is_job(service.spec))
-        if has_ended and name not in named and needs_admin(service.spec):
-            choice.notices.append(left_to_admin(service.spec))
+        has_ended = tasks.given_up or (tasks.completed and not is_job(spec))
+        if has_ended and not is_named and needs_admin(spec):
+            choice.notices.append(left_to_admin(spec))
             continue
-        if tasks.given_up and is_job(service.spec) and name not in named:
-            choice.notices.append(f"job {key} has failed. {to_start}")
-        elif tasks.given_up:
-            choice.failed.add(name)
+        if tasks.given_up:
+            _choose_failed(view, service, choice, is_named=is_named)
         if not tasks.completed:
             continue
-        if is_job(service.spec):
-            if name in named and tasks.is_ready:
-                to_run = f"To run it again, use `shoal run {target}`"
-                choice.notices.append(f"job {key} has completed. {to_run}")
-        elif name not in named and (why := why_not_started(view, service, tasks.completed)):
-            choice.notices.append(
-                f"service {key} has exited with 0, and may be meant to run once; it is not"
-                f" started, because {why}. {to_start}"
-            )
-        elif (
-            name in named
-            or (is_whole_start and not is_stopped(view, service))
-            or starts_with_deploy(view, service, tasks.completed)
-        ):
-            choice.completed.add(name)
+        occasion = Occasion.START_AFTER_STOP
+        if is_named:
+            occasion = Occasion.RESTART if restarts else Occasion.NAMED_START
+        elif is_whole_app and not (restarts or is_stopped(view, service)):
+            occasion = Occasion.START
+        _choose_completed(view, service, tasks, occasion, choice)
     return choice
+
+
+def _choose_failed(
+    view: View, service: Service, choice: EndedChoice, *, is_named: bool
+) -> None:
+    spec = service.spec
+    if is_named or ruling(view, service, Occasion.START_AFTER_FAILURE).runs:
+        choice.failed.add(spec.name)
+    else:
+        to_start = f"To run it again, use {command_for('app start', spec)}"
+        choice.notices.append(f"job {short_name(spec)} has failed. {to_start}")
+
+
+def _choose_completed(
+    view: View, service: Service, tasks: Readiness, occasion: Occasion, choice: EndedChoice
+) -> None:
+    spec, found = service.spec, ruling(view, service, occasion, tasks.completed)
+    is_partial = len(tasks.completed) < tasks.desired
+    if found.runs:
+        choice.completed.add(spec.name)
+        return
+    if is_partial and is_job(spec):
+        return  # its run goes on
+    data = new_data(view, (service, *dependencies_of(view, service)))
+    if data.owners and ruling(view, service, Occasion.OTHER_DATA, tasks.completed).tells:
+        choice.notices.append(other_data_notice(spec, data.description))
+    elif found.tells:
+        choice.notices.append(exit_notice(spec, found, is_partial=is_partial))

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Collection, Iterator, Mapping
-from shlex import quote
 
 from msgspec import Struct
 
@@ -15,6 +14,7 @@ from manager.apps.services.spec_entries import container_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
+from manager.state.lifecycle.role_table import Occasion, command_for, ruling
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.apps.files.project_binds import file_images
@@ -98,15 +98,16 @@ def _dependents(
 
 def _why_left(operations: Operations, service: Service) -> str:
     view, spec = operations.memory, service.spec
-    target = quote(f"{app_of(spec.labels)}/{short_name(spec)}")
     if is_stopped(view, service):
-        return f"it is stopped. To start it, run `shoal app start {target}`"
-    if is_job(spec):
-        return f"it is a job. To run it, use `shoal run {target}`"
+        return f"it is stopped. To start it, run {command_for('app start', spec)}"
+    tasks = readiness_of(view, service)
+    found = ruling(view, service, Occasion.RESTARTED_DEPENDENCY, tasks.completed)
+    if is_job(spec) and not found.runs:
+        return f"it is a job. To run it, use {command_for('run', spec)}"
     if needs_admin(operations.checks, view, spec):
-        return f"it is privileged, so only an admin may run `shoal app restart {target}`"
-    if (tasks := readiness_of(view, service)).completed and not tasks.running:
-        return f"it has exited with 0. To run it again, use `shoal app start {target}`"
+        return f"it is privileged, so only an admin may run {command_for('app restart', spec)}"
+    if tasks.completed and not (tasks.running or found.runs):
+        return f"it has exited with 0. To run it again, use {command_for('app start', spec)}"
     return ""
 
 

@@ -78,7 +78,7 @@ def one_off_spec(
     )
 
 
-def is_server(service: Service, request: RunRequest) -> bool:
+def runs_own_program(service: Service, request: RunRequest) -> bool:
     """Whether the run starts the service's own program, or a database, on the service's data.
 
     The entrypoints of database images run the server if the command starts with an option.

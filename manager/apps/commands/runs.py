@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.commands.copy_spec import copy_spec, node_of_replica
-from manager.apps.commands.run_spec import check_data_is_free, is_server, run_spec
+from manager.apps.commands.run_spec import check_data_is_free, run_spec, runs_own_program
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.apps.verdict.verdict import ERROR_WAIT, NO_ROOM_WAIT
@@ -60,7 +60,7 @@ class Runs:
         """Store a run, and return its temporary service."""
 
         def derive(origin: Service, suffix: str) -> tuple[ServiceSpec, bool]:
-            if serves := is_server(origin, request):
+            if serves := runs_own_program(origin, request):
                 check_data_is_free(self._memory, origin)
             return run_spec(self._memory, origin, request, suffix), serves
 

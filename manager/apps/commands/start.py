@@ -83,7 +83,7 @@ class Start:
         is_denied = partial(needs_admin, operations.checks, view)
         asked_for = ended if restarts else named if names else ()
         self._ended = choose_ended(
-            view, others, asked_for, is_denied, is_whole_start=not (names or restarts)
+            view, others, asked_for, is_denied, restarts=restarts, is_whole_app=not names
         )
         # They had completed before, as certbot does with its port, and may do so again.
         self._may_complete = self._ended.completed - set(named if names else ())

@@ -1,23 +1,30 @@
-"""Plans which finished jobs run again, because a command replaces their dependencies. Pure."""
+"""Plans which finished jobs run again, because their dependencies or data are new. Pure."""
 
-import shlex
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
 
-from manager.apps.compose.app_spec import AppService, Dependency, in_order
+from manager.apps.compose.app_spec import AppService, Condition, Dependency, in_order
 from manager.apps.desired_state.app_state import AppState
-from manager.apps.intents.kinds import Scale
+from manager.apps.intents.kinds import Restore, Scale
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.services.service_specs import as_one_off, named
-from manager.orchestration.tasks.readiness import finished_run
+from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.dependencies import all_dependencies
-from manager.state.lifecycle.ended_services import starts_with_deploy
-from manager.state.lifecycle.job_reruns import has_missed_replacement, why_not_again
+from manager.state.lifecycle.new_data import NewData, new_data
+from manager.state.lifecycle.role_table import (
+    Occasion,
+    Ruling,
+    command_for,
+    exit_notice,
+    other_data_notice,
+    ruling,
+)
+from manager.state.lifecycle.roles import is_older
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import is_job, update_rule
+from shoal.model.defaults import is_job, replicas_of, update_rule
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -50,13 +57,9 @@ class Reruns:
 
     def is_due(self, name: str) -> bool:
         """Whether a job runs again, even if it is unchanged."""
-        if (job := self._jobs.get(name)) is None:
-            return False
-        is_replaced = bool(self._replaced(name))
-        if name in self._asked_for:
-            runs, others = finished_run(self._view, job), self._services_under(name)
-            return is_replaced or has_missed_replacement(self._view, job, runs, others)
-        return is_replaced and not self._why_not(job)
+        job = self._jobs.get(name)
+        occasion = self._occasion(job) if job is not None else None
+        return job is not None and occasion is not None and not self._why_not(job, occasion)
 
     def uncovered(self) -> Iterator[AppService]:
         """Yield the due jobs that the command does not cover. Plan each before the next."""
@@ -74,44 +77,117 @@ class Reruns:
 
     def notices(self) -> Iterator[str]:
         """Yield which jobs run again, which do not, and how to run those."""
+        idle = []
         for name, job in self._jobs.items():
-            key, step = short_name(job.spec), self._steps.get(name)
-            replaced = [short_name(self._steps[other].spec) for other in self._replaced(name)]
-            cause = f"this replaces {first_names(replaced, _NAMED)}"
+            step, occasion = self._steps.get(name), self._occasion(job)
             if step and not has_same_tasks(job.spec, step.spec):
                 continue
-            if self.is_due(name):
-                earlier = "a dependency has got a new task since its last run"
-                yield f"job {key} runs again, because {cause if replaced else earlier}"
-            elif replaced and not (step and _replaces(step)):
-                yield (
-                    f"job {key} does not run again, although {cause}: {self._why_not(job)}."
-                    f" If it is needed, run `{self._run_command(key)}`"
-                )
-        if keys := self._idle_jobs():
+            if occasion and self.is_due(name):
+                cause = self._cause(job, occasion)
+                yield f"job {short_name(job.spec)} runs again, because {cause}"
+            elif step and (_replaces(step) or self._is_started(job)):
+                continue
+            elif occasion:
+                cause, why_not = self._cause(job, occasion), self._why_not(job, occasion)
+                yield other_data_notice(job.spec, f"{cause}: {why_not}")
+            elif step and step.action is Action.KEEP and self._is_left_unchanged(job):
+                idle.append(job.spec)
+        if idle := sorted(idle, key=short_name):
+            keys = first_names([short_name(spec) for spec in idle], _NAMED)
             yield (
-                f"a deploy repeats no unchanged job: {first_names(keys, _NAMED)}. If that is"
-                f" needed, run `{self._run_command(keys[0])}`"
-                + (", and likewise for the others" if keys[1:] else "")
+                f"a {'deploy' if self._target.deploy else 'rollback'} repeats no unchanged job:"
+                f" {keys}. If that is needed, run {command_for('run', idle[0])}"
+                + (", and likewise for the others" if idle[1:] else "")
             )
+        yield from self._ended_replicas()
 
-    def _run_command(self, key: str) -> str:
-        return f"shoal run {shlex.quote(f'{self._target.app.name}/{key}')}"
+    def _ended_replicas(self) -> Iterator[str]:
+        """Tell of the services, other than finished jobs, that keep a slot without a task."""
+        is_scale = isinstance(self._target.intent, Scale)
+        occasion = Occasion.SCALE if is_scale else Occasion.DEPLOY
+        for name, step in self._steps.items() if is_scale or self._target.starts else ():
+            service = step.before
+            if service is None or name in self._jobs or is_job(service.spec):
+                continue
+            if step.action is Action.REMOVE or _replaces(step):
+                continue
+            tasks = readiness_of(self._view, service)
+            is_dropped = is_scale and replicas_of(step.spec) <= len(tasks.running)
+            if tasks.completed and not is_dropped:
+                found = ruling(self._view, service, occasion, tasks.completed)
+                if found.tells:
+                    yield exit_notice(service.spec, found, is_partial=bool(tasks.running))
 
-    def _idle_jobs(self) -> list[str]:
-        """Return the finished jobs that Compose would run, and that have no other notice."""
-        return sorted(
-            short_name(job.spec)
-            for name, job in (self._jobs.items() if self._target.deploy else ())
-            if name in self._steps and self._steps[name].action is Action.KEEP
-            if not (self._replaced(name) or is_stopped(self._view, job))
-            if not starts_with_deploy(self._view, job, finished_run(self._view, job))
+    def _is_started(self, job: Service) -> bool:
+        """Whether the rollout starts the service when it finds it unchanged."""
+        return self._target.starts and self._unchanged(job).runs
+
+    def _is_left_unchanged(self, job: Service) -> bool:
+        is_whole = self._target.deploy or self._target.restores
+        is_left_stopped = is_stopped(self._view, job) and not self._target.starts
+        return bool(is_whole) and not is_left_stopped and self._unchanged(job).tells
+
+    def _unchanged(self, job: Service) -> Ruling:
+        return ruling(self._view, job, Occasion.DEPLOY, finished_run(self._view, job))
+
+    def _occasion(self, job: Service) -> Occasion | None:
+        """Return what the command does around a finished job, if it does anything."""
+        name, data = job.spec.name, self._new_data(job)
+        if data.is_all and self._is_migration(job, data):
+            return Occasion.EMPTIED_DATA
+        is_replaced = bool(self._replaced(name))
+        if name in self._asked_for and (is_replaced or self._has_missed_replacement(job)):
+            return Occasion.NAMED_DEPLOY
+        if data.owners:
+            return Occasion.OTHER_DATA
+        return Occasion.REPLACED_DEPENDENCY if is_replaced else None
+
+    def _cause(self, job: Service, occasion: Occasion) -> str:
+        if occasion in (Occasion.EMPTIED_DATA, Occasion.OTHER_DATA):
+            return self._new_data(job).description
+        if replaced := self._replaced(job.spec.name):
+            keys = [short_name(self._steps[other].spec) for other in replaced]
+            return f"this replaces {first_names(keys, _NAMED)}"
+        return "a dependency has got a new task since its last run"
+
+    def _new_data(self, job: Service) -> NewData:
+        """A restore or an upgrade fills the new volumes before a service starts."""
+        intent = self._target.intent
+        if intent.swap is not None or isinstance(intent, Restore):
+            return NewData()
+        return new_data(self._view, (job, *self._services_under(job.spec.name)))
+
+    def _is_migration(self, job: Service, data: NewData) -> bool:
+        """Whether a service awaits the job, and this deploy starts the owners of its data."""
+        target = self._target
+        is_awaited = any(
+            wait.service == job.spec.name and wait.condition is Condition.COMPLETED
+            for waits in self._waits.values()
+            for wait in waits
+        )
+        are_started = all(
+            owner.spec.name in target.app.services
+            and (target.starts or not is_stopped(self._view, owner))
+            for owner in data.owners
+        )
+        return target.deploy is not None and is_awaited and are_started
+
+    def _has_missed_replacement(self, job: Service) -> bool:
+        """Whether a dependency has got a new task since the job's last run."""
+        began = min(task.created_at for task in finished_run(self._view, job))
+        return not is_older(self._view, job) and any(
+            task.wanted and task.created_at > began
+            for service in self._services_under(job.spec.name)
+            for task in self._view.tasks_of_service(service.id)
         )
 
-    def _why_not(self, job: Service) -> str:
+    def _why_not(self, job: Service, occasion: Occasion) -> str:
         name, deploy = job.spec.name, self._target.deploy
-        if why := why_not_again(self._draft, job, self._services_under(name)):
-            return why
+        runs, others = finished_run(self._view, job), self._services_under(name)
+        if not (found := ruling(self._draft, job, occasion, runs, others)).runs:
+            return found.why_not or "it may also change data that is not new"
+        if occasion is Occasion.NAMED_DEPLOY:
+            return ""
         if name not in self._target.app.services:
             if is_stopped(self._view, job):
                 return "it is stopped"

@@ -14,13 +14,13 @@ from manager.apps.history.outcomes import marking_steps, with_verdict
 from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import ServiceStep, refreshed
 from manager.apps.rollout.caller_rights import lost_rights
-from manager.apps.rollout.service_stops import is_exited_server, starting_again
+from manager.apps.rollout.service_stops import deploy_fills_slots, starting_again
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
 from manager.orchestration.updates.journal_entries import journaled
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
-from manager.state.lifecycle.ended_services import left_to_admin
+from manager.state.lifecycle.role_table import left_to_admin
 from manager.state.view import View
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -87,13 +87,13 @@ class RecordWriter(SpecWriter):
         def decide() -> Group:
             view, now, ids = self._memory, self._clock.now(), self._operations.ids
             service = view.service_named(step.spec.name)
-            if service is None or not is_exited_server(view, service):
+            if service is None or not deploy_fills_slots(view, service):
                 return Group(())
             return Group(starting_again(view, service, now, ids, completed=True), "started")
 
         await super().apply(step)
         keeps_tasks = self._starts and not step.replaces_tasks
-        if keeps_tasks and is_exited_server(self._memory, step.before):
+        if keeps_tasks and deploy_fills_slots(self._memory, step.before):
             try:
                 await self.commit(decide)
             except PermissionDenied:

@@ -11,7 +11,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import INGRESS, Logins, open_logins, seal_logins
-from manager.apps.rollout.service_stops import is_exited_server
+from manager.apps.rollout.service_stops import deploy_fills_slots
 from manager.apps.services.service_specs import has_open_replicas
 from manager.ingress.handover import app_routes, orphans_of
 from manager.ingress.handover_records import handing_over
@@ -73,7 +73,7 @@ def new_rollout(
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)
         or any(step.action is not Action.KEEP for step in plan.services)
-        or (starts and any(is_exited_server(view, step.before) for step in plan.services)),
+        or (starts and any(deploy_fills_slots(view, step.before) for step in plan.services)),
         ingress_email=intent.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
     )

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
-from manager.apps.rollout.reporting.failures import failed_state
+from manager.apps.rollout.reporting.failures import failed_state, is_job_given_up
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
@@ -35,7 +35,7 @@ from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_healthy
 from manager.state.stop_times import stop_limit
-from manager.state.view import View
+from manager.state.view import View, is_stopped
 from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
@@ -43,7 +43,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS, mode_of, update_rule
+from shoal.model.defaults import WAKE_SECONDS, is_job, mode_of, update_rule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
 from shoal.model.objects import Service
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
@@ -339,12 +339,19 @@ class ServiceDecider:
                 continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
                 awaited += filter(None, [self.awaited(dependency, others)])
-            elif dependency.required and self._planned.action is not Action.KEEP:
+            elif dependency.required and self._needs(dependency):
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
             self.wait_for(", ".join(awaited))
         return not awaited
+
+    def _needs(self, dependency: Dependency) -> bool:
+        """An unchanged service goes on. A stopped job, or one that awaits a job, stays so."""
+        if self._planned.action is not Action.KEEP:
+            return True
+        is_about_job = is_job(self.step.spec) or dependency.condition is Condition.COMPLETED
+        return is_about_job and bool(self.service and is_stopped(self._view, self.service))
 
     def awaited(self, dependency: Dependency, others: Peers) -> str:
         """Return what a dependency has yet to do; "" if nothing, or if it has failed."""
@@ -481,6 +488,8 @@ class ServiceDecider:
             self.restore_old_mode()
             return
         is_written = not (self.phase is Phase.WAITING or self.awaits_canary)
+        if is_written and is_job_given_up(self._view, self.step):
+            self.write(Effect.GIVE_UP_JOB)
         self.state = failed_state(
             self._view, self.step, self.timers, trouble, is_written=is_written
         )

@@ -1,8 +1,8 @@
 """The changes that stop and start a service. Pure.
 
-Each includes a write of the service. That wakes the deciders, has the caller's rights checked,
-and enters the audit log. For a stopped service, it also drops the status of a rolling update,
-whose tasks are gone, and makes a cron job skip the runs that it has missed.
+A stop or start includes a write of the service. That wakes the deciders, has the caller's
+rights checked, and enters the audit log. For a stopped service, it also drops the status of a
+rolling update, whose tasks are gone, and makes a cron job skip the runs that it has missed.
 """
 
 from datetime import datetime
@@ -10,20 +10,23 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.rollout.scaling import still_updating
+from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of, unreachable
 from manager.state.keyed_changes import delete, put
-from manager.state.lifecycle.ended_services import starts_with_deploy
+from manager.state.lifecycle.failed_jobs import tasks_to_give_up
+from manager.state.lifecycle.role_table import Occasion, ruling
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name
-from shoal.model.changes import Change, Update
+from shoal.model.changes import Change, Group, Update
 from shoal.model.defaults import restart_rule
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 
 
 def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
@@ -63,10 +66,22 @@ def starting_again(
     return Update(started), *delete(view, ServiceStop, service.id), *created
 
 
-def is_exited_server(view: View, service: Service | None) -> bool:
-    """Whether a deploy starts the service although it is unchanged, as it has exited with 0."""
-    return service is not None and starts_with_deploy(
-        view, service, readiness_of(view, service).completed
+def deploy_fills_slots(view: View, service: Service | None) -> bool:
+    """Whether a deploy starts the replicas of an unchanged service that have exited with 0."""
+    completed = readiness_of(view, service).completed if service else []
+    return bool(
+        service and completed and ruling(view, service, Occasion.DEPLOY, completed).runs
+    )
+
+
+def giving_up(view: View, job: Service, now: datetime) -> Group:
+    """Return the changes by which a job whose deploy has failed does not start later."""
+    present = view.service(job.id)
+    is_same = present is not None and present.job_status == job.job_status
+    tasks = tasks_to_give_up(view, present) if present and is_same else []
+    why = Why.DEPLOY_GAVE_UP().text
+    return Group(
+        stop(tasks, why, now), why, unchanged_statuses=tuple(task.id for task in tasks)
     )
 
 

@@ -5,6 +5,7 @@ from datetime import datetime
 from functools import partial
 
 from manager.apps.rollout.canary.gate import CanaryGate
+from manager.apps.rollout.service_stops import giving_up
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.rollout.states import Effect, Rollout, States, Write
 from manager.apps.rollout.step import step
@@ -95,6 +96,8 @@ class Shell:
                 await writer.complete_early(service)
             case Effect.RELEASE_NETWORKS:
                 await writer.release_networks(service)
+            case Effect.GIVE_UP_JOB:
+                await writer.commit(lambda: giving_up(self._view, service, self._clock.now()))
             case Effect.WAKE:
                 now = self._clock.now()
                 await writer.commit(

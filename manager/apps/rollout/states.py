@@ -66,6 +66,7 @@ class Effect(Enum):
     COMPLETE_EARLY = auto()
     RELEASE_NETWORKS = auto()
     RESTORE_OLD_MODE = auto()
+    GIVE_UP_JOB = auto()
 
 
 class Write(NamedTuple):

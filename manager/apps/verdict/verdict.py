@@ -33,22 +33,16 @@ from manager.orchestration.tasks.readiness import (
 from manager.orchestration.tasks.slots import awaits_reboot, slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import is_completed_early, rule_of
 from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
-from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.first_starts import is_starting_slowly
 from manager.state.lifecycle.job_runs import blocking_run
-from manager.state.lifecycle.one_shots import (
-    SERVER_UPTIME,
-    is_likely_job,
-    is_on_probation,
-    is_restored_server,
-)
 from manager.state.lifecycle.restarting_nodes import restarting_nodes
+from manager.state.lifecycle.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role
+from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.serving import count_tasks
 from manager.state.stop_times import stop_time
 from manager.state.view import View, creation_order
 from manager.state.writer_handover import grace_period_end
-from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import NetworkID, TaskID
@@ -250,9 +244,13 @@ def _monitor_period(view: View, service: Service, policy: Policy, now: datetime)
     rule = update_rule(service.spec)
     if is_completed_early(service):
         return timedelta()
-    if is_likely_job(view, service, now):
+    if _may_be_setup(view, service, now):
         return max(rule.monitor, min(SETUP_WAIT, policy.timeout or rule.deadline))
     return rule.monitor
+
+
+def _may_be_setup(view: View, service: Service, now: datetime) -> bool:
+    return is_being_created(view, service, now) and role(view, service).has_job_name
 
 
 def _has_enough(
@@ -289,7 +287,7 @@ def _wait(view: View, service: Service, tasks: Readiness, policy: Policy, alarm:
         and (monitor := _monitor_period(view, service, policy, alarm.now)) > QUIET
     ):
         seconds = f"{monitor.total_seconds():.0f} s"
-        if is_likely_job(view, service, alarm.now):
+        if _may_be_setup(view, service, alarm.now):
             return Wait(f"waiting up to {seconds} for it to exit, as it is named like a job")
         return Wait(f"waiting until its tasks have run for {seconds} (update_config.monitor)")
     if update_state(service) in IN_PROGRESS and (delay := rule_of(service).delay) > QUIET:
@@ -451,7 +449,7 @@ def _forbidden_exit(
 
 def _must_keep_running(view: View, service: Service, policy: Policy) -> bool:
     if policy.exit_zero is ExitZero.FAILS_SERVER:
-        return is_server(view, service) or is_restored_server(view, service)
+        return role(view, service).kind is Kind.SERVER or ran_before_restore(view, service)
     return policy.exit_zero is ExitZero.FAILS
 
 
@@ -517,8 +515,8 @@ def _stall(
     limit = timeout or rule.deadline + to_stop
     limit += rule.delay + (rule.monitor if tasks.is_ready else timedelta())
     runs = [task for task in tasks.coming if task.status.state is TaskState.RUNNING]
-    was_converted = is_one_shot(service.spec) and is_on_probation(view, service)
-    if runs and was_converted and not timeout and alarm.expired(since, SERVER_UPTIME):
+    was_converted = bool(runs) and role(view, service).reason is Sign.CONVERTED
+    if was_converted and not timeout and alarm.expired(since, SERVER_UPTIME):
         why = (
             "it became a job when it exited with status 0, and now runs on; add restart:"
             " unless-stopped, or give it more time with --timeout"

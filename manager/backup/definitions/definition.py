@@ -23,7 +23,7 @@ from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import visible_networks
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.lifecycle.dockerenv import default_of
-from manager.state.lifecycle.one_shots import is_on_probation
+from manager.state.lifecycle.roles import Kind, role
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
@@ -206,13 +206,13 @@ def _with_records(view: View, sealer: Sealer, service: DefinedService) -> Define
     if (running := view.service_named(service.spec.name)) is None:
         return service
     private = view.keyed(PrivateRouteNames, running.id)
+    is_undecided = role(view, running).kind is Kind.UNDECIDED
     return replace(
         service,
         login=registry_auth_of(sealer, running),
         private_names=private.names if private is not None else (),
         is_deployers_sidecar=view.keyed(DeployerSidecar, running.id) is not None,
-        is_on_probation=(may_run_once(service.spec) and is_on_probation(view, running))
-        or UNSET,
+        is_on_probation=(may_run_once(service.spec) and is_undecided) or UNSET,
         dockerenv=default_of(view, running) or UNSET,
     )
 

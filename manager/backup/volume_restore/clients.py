@@ -21,8 +21,10 @@ from manager.orchestration.tasks.readiness import (
     update_state,
 )
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.one_shots import is_certain_member, is_restored_server
+from manager.state.lifecycle.role_table import Occasion, other_data_notice, ruling
+from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import has_present_task
+from manager.state.member_groups import is_certain_member
 from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
@@ -119,7 +121,7 @@ def should_run(view: View, service: Service) -> bool:
     """Whether a service is neither stopped nor one that runs once, such as a seed."""
     if is_job(service.spec) or is_temporary(service.spec.labels):
         return False
-    has_finished = finished_run(view, service) and not is_restored_server(view, service)
+    has_finished = finished_run(view, service) and not ran_before_restore(view, service)
     return not (is_stopped(view, service) or has_finished)
 
 
@@ -147,8 +149,23 @@ async def plan_clients(
     unknown = [s.spec.name for s in others if s not in clients and s.spec.name not in needed]
     jobs = await _plan_initiators(view, used, volumes, checks)
     stops = await planned_stops(view, app, checks, by_deployer=caller_is_limited())
-    effects = (*stops, *jobs.effects, *_effects(app, names, spared, unknown))
+    left = _finished_jobs(view, app, restored, used)
+    effects = (*stops, *jobs.effects, *left, *_effects(app, names, spared, unknown))
     return Clients(names, effects, jobs.initiators)
+
+
+def _finished_jobs(
+    view: View, app: str, restored: set[str], used: Mapping[str, list[str]]
+) -> Iterator[str]:
+    """Tell of the jobs whose work the restored data may lack."""
+    for job in sorted(view.services_of_app(app), key=lambda service: service.spec.name):
+        owners = sorted(restored.intersection((job.spec.name, *used[job.spec.name])))
+        if not owners or is_initiator(view, job) or ran_before_restore(view, job):
+            continue
+        runs = finished_run(view, job)
+        if runs and ruling(view, job, Occasion.OTHER_DATA, runs).tells:
+            change = f"the data of {first_names(owners, _NAMED)} is restored"
+            yield other_data_notice(job.spec, change)
 
 
 def dumped_services(view: View, volumes: Iterable[RestoredVolume]) -> set[str]:

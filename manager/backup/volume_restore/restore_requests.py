@@ -14,8 +14,8 @@ from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.ended_services import is_server
-from manager.state.lifecycle.one_shots import is_on_probation, is_restored_server
+from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import caller_is_limited
@@ -107,20 +107,20 @@ def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
         names.update(
             client.spec.name
             for client in filter(None, map(view.service_named, clients.names))
-            if is_server(view, client) or not is_on_probation(view, client)
+            if role(view, client).kind is not Kind.UNDECIDED
         )
         names.difference_update(clients.initiators)
     return tuple(
         service.spec.name
         for service in view.services_of_app(app)
         if service.spec.name in names
-        if is_restored_server(view, service) or _is_serving(view, service)
+        if ran_before_restore(view, service) or _is_serving(view, service)
     )
 
 
 def _is_serving(view: View, service: Service) -> bool:
     tasks = readiness_of(view, service)
-    return bool(tasks.running or (tasks.coming and is_server(view, service)))
+    return bool(tasks.running or (tasks.coming and role(view, service).kind is Kind.SERVER))
 
 
 def cancel_restore(view: View, app: str, now: datetime) -> Group:

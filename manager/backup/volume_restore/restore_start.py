@@ -33,9 +33,9 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.rollback_target import has_working_tasks
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.lifecycle.early_exits import DEPENDENCY_START
-from manager.state.lifecycle.ended_services import is_server
 from manager.state.lifecycle.first_starts import is_starting_slowly
-from manager.state.lifecycle.one_shots import is_reachable, is_restored_server
+from manager.state.lifecycle.roles import Kind, is_reachable, role
+from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import is_stopped
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.waiting import wait_for_event
@@ -300,7 +300,7 @@ class RestoreStart:
 
     def _may_be_failed_seed(self, service: Service) -> bool:
         view, ended = self._view, readiness_of(self._view, service).given_up
-        if is_server(view, service) or has_working_tasks(view, service):
+        if role(view, service).kind is Kind.SERVER or has_working_tasks(view, service):
             return False
         return any(task.reported_at < self._restore.created_at for task in ended)
 
@@ -320,7 +320,7 @@ class RestoreStart:
         if (service := self._service(name)) is None:
             return ()
         now, ids = self._tools.clock.now(), self._tools.operations.ids
-        must_run = is_restored_server(self._view, service)
+        must_run = ran_before_restore(self._view, service)
         return starting_again(self._view, service, now, ids, completed=must_run)
 
     def _waking(self, service: Service) -> Sequence[Change]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.one_shots import is_restored_server
+from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View, is_stopped
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Update
@@ -38,7 +38,7 @@ def trusting(view: View, volume: AppVolume) -> list[Change]:
 
 def _works(view: View, service: Service, now: datetime) -> bool:
     tasks, monitor = readiness_of(view, service), update_rule(service.spec).monitor
-    has_quit = tasks.completed and is_restored_server(view, service)
+    has_quit = tasks.completed and ran_before_restore(view, service)
     if is_stopped(view, service) or not tasks.is_ready or has_quit:
         return False
     return all(task.reported_at + monitor <= now for task in tasks.running)

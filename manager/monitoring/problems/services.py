@@ -17,9 +17,11 @@ from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.restarts.unhealthy_members import is_member, why_kept
 from manager.orchestration.scheduler.movable import has_other_node
-from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, update_state
+from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, trouble_of, update_state
+from manager.state.lifecycle.failed_jobs import repeat_notice
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
 from manager.state.serving import is_unhealthy
+from manager.state.slot_marks import was_given_up
 from manager.state.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
@@ -137,6 +139,10 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
     if task and cause and task is not standing.undone:
         since = facts.loop_starts.get(service.id, failure.since) if failure else task.created_at
         return Trouble(standing, cause, task, since)
+    if given_up := next(filter(was_given_up, standing.tasks.given_up), None):
+        reason = sentences(f"It was waiting: {given_up.status.err}" * bool(given_up.status.err))
+        cause = Cause(ProblemKind.CANNOT_START, trouble_of(given_up), reason)
+        return Trouble(standing, cause, given_up, given_up.updated_at)
     if standing.tasks.lacks_nodes:
         cause = Cause(
             ProblemKind.NO_HOST, "no node is suitable", sentences(NO_NODE.capitalize())
@@ -177,7 +183,7 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         if trouble.task and trouble.task.node_id
     )
     actions = advice(view, [trouble.standing for trouble in troubles], cause, task)
-    reason = f"{cause.reason} {_outlook(first)}".strip()
+    reason = f"{cause.reason} {_outlook(view, first)}".strip()
     since = min(trouble.since for trouble in troubles)
     if task is not None and is_unhealthy(task):
         effect = f"Member {effect}" if is_member(view, task) else effect
@@ -220,7 +226,7 @@ def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:
     return sentences(fate, "" if is_job(task.service_spec) else reach)
 
 
-def _outlook(trouble: Trouble) -> str:
+def _outlook(view: View, trouble: Trouble) -> str:
     standing, tasks = trouble.standing, trouble.standing.tasks
     if trouble.is_failed_run:
         has_policy = standing.service.spec.task_template.restart_policy is not None
@@ -230,11 +236,14 @@ def _outlook(trouble: Trouble) -> str:
         )
     state = "is paused" if update_state(standing.service) in PAUSED else "waits"
     rollout = f"The rollout {state} with {tasks.ready} of {tasks.desired} tasks updated"
+    is_repeating = trouble.task in tasks.crashed and not tasks.given_up
+    is_exhausted = not all(map(was_given_up, tasks.given_up))
     is_autoscaled = active_scale_settings(standing.service.spec) is not None
     return sentences(
         rollout if standing.is_rolling_out else "",
         _AUTOSCALED if trouble.cause.kind is ProblemKind.NO_ROOM and is_autoscaled else "",
-        "The restart policy allows no more attempts" if tasks.given_up else "",
+        repeat_notice(view, standing.service) if is_repeating else "",
+        "The restart policy allows no more attempts" if is_exhausted else "",
         _how_to_start(standing.service.spec) if tasks.given_up else "",
     )
 

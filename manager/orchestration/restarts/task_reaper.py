@@ -16,9 +16,10 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.orchestration.tasks.new_tasks import iteration_of
-from manager.orchestration.tasks.slots import by_slot
+from manager.orchestration.tasks.slots import by_slot, last_task, slot_key_of
 from manager.state.keyed_kinds import APP_HISTORY, records_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.slot_marks import stays_ended
 from manager.state.start_failures import SPARE_TRIES, start_error
 from manager.state.view import View
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
@@ -76,9 +77,18 @@ def _is_deletable(view: View, task: Task) -> bool:
     if task.wanted:
         return False
     if task.status.state < TaskState.ASSIGNED:
-        return True
+        return not _keeps_slot_finished(view, task)
     gone = task.node_id is None or view.node(task.node_id) is None
     return task.desired_state is TaskState.REMOVE and (task.ended or gone)
+
+
+def _keeps_slot_finished(view: View, task: Task) -> bool:
+    """Whether a job's slot would look new without this task, and be filled again."""
+    service = view.service(task.service_id) if stays_ended(task) else None
+    if service is None or task.job_iteration != iteration_of(service):
+        return False
+    slot = by_slot(view.tasks_of_service(service.id))[slot_key_of(task)]
+    return last_task(slot) is task
 
 
 def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Task]:

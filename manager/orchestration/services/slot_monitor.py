@@ -11,6 +11,7 @@ from manager.state.lifecycle.early_exits import lacked_dependency
 from manager.state.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
+from manager.state.slot_marks import stays_ended
 from manager.state.start_failures import is_blamed_on_node
 from manager.state.stop_times import stop_time
 from manager.state.view import View, creation_order
@@ -93,6 +94,8 @@ class SlotMonitor:
         settled = slot.settled_at
         if is_blamed_on_node(self._view, task):
             return None, False
+        if stays_ended(task):  # the service may turn out to be a job
+            return settled or self._now, False
         if ended_by_itself(task):
             if lacked_dependency(self._view, task):
                 return None, False  # its replacement is watched instead

@@ -21,6 +21,7 @@ from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, waiting_replicas
 from manager.state.replicas import effective_replicas
 from manager.state.serving import is_up
+from manager.state.slot_marks import was_given_up
 from manager.state.start_failures import is_blamed_on_node
 from manager.state.view import View, is_stopped
 from shoal.model.defaults import Mode, is_job, job_schedule, job_size, mode_of
@@ -180,6 +181,8 @@ def trouble_of(task: Task) -> str:
     """Describe why a task has exited or is not running yet."""
     if task.status.state is TaskState.COMPLETE:
         return 'exited with status 0, but must keep running unless it has restart: "no"'
+    if was_given_up(task) and not ended_by_itself(task):
+        return "its deploy failed before it could start"
     cause = parse_cause(task.status.err)
     if cause.kind in (*HEALTH_FAILURES, Why.SLOW_START):
         return "its health check fails"

@@ -11,6 +11,7 @@ import msgspec
 from manager.orchestration.tasks import constraint_waivers
 from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
 from manager.state.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
+from manager.state.slot_marks import stays_ended
 from manager.state.view import View, creation_order
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
@@ -104,14 +105,13 @@ def last_task(tasks: Sequence[Task]) -> Task | None:
 
 
 def is_finished(view: View, tasks: Sequence[Task]) -> bool:
-    """Whether the slot's last task has ended and the restart policy allows no other."""
+    """Whether the slot's last task has ended, and nothing but a command replaces it."""
     # COMPAT(stored 0.2): A slot that version 0.2 abandoned after a power loss stays finished,
     # so an upgrade reruns no job.
     last = last_task(tasks)
-    return (
-        last is not None
-        and last.status.state in OWN_ENDS
-        and not may_restart(view, last, tasks)
+    return last is not None and (
+        stays_ended(last)
+        or (last.status.state in OWN_ENDS and not may_restart(view, last, tasks))
     )
 
 

@@ -5,8 +5,7 @@ its host has stopped answering, or the node was removed. Until then it may still
 even on a node that is down: containers outlive Shoal's daemons.
 """
 
-from manager.state.lifecycle.ended_services import is_server
-from manager.state.lifecycle.one_shots import is_on_probation
+from manager.state.lifecycle.roles import Kind, role
 from manager.state.lifecycle.unattended_tasks import app_has_replicated_volume, is_unattended
 from manager.state.serving import is_deployed_app, is_down
 from manager.state.view import View
@@ -18,7 +17,7 @@ from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import Mode, has_health_check, is_job, mode_of, replicas_of
 from shoal.model.objects import Node, Task
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import Availability, RestartCondition, TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 
@@ -103,16 +102,13 @@ def _may_be_job(view: View, task: Task) -> bool:
     service, node = view.service(task.service_id), _node_of(view, task)
     if service is None or node is None or node.spec.availability == Availability.DRAIN:
         return False
-    spec, policy = service.spec, task.spec.restart_policy
-    may_end = policy is None or policy.condition not in ("", RestartCondition.ANY)
+    spec = service.spec
     is_single = mode_of(spec) is Mode.REPLICATED and replicas_of(spec) == 1
     return (
-        may_end
-        and is_single
+        is_single
         and task.wanted
         and task.spec == spec.task_template
-        and is_on_probation(view, service)
-        and not is_server(view, service)
+        and role(view, service).kind is Kind.UNDECIDED
         and not (has_health_check(spec) and task.status.state is TaskState.RUNNING)
         and not app_has_replicated_volume(view, node, app_of(spec.labels))
     )

@@ -1,6 +1,8 @@
-"""Tells whether a service has data that outlives its tasks. Pure."""
+"""Tells whether a service has data that outlives its tasks, or awaits a restore. Pure."""
 
 from manager.state.view import View, adopted_volumes
+from shoal.model.apps.versions import app_of
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.objects import Service
 from shoal.model.volumes.data_mounts import data_mounts
 
@@ -12,3 +14,9 @@ def has_data(view: View, service: Service) -> bool:
 
 def app_has_data(view: View, app: str) -> bool:
     return any(has_data(view, service) for service in view.services_of_app(app))
+
+
+def ran_before_restore(view: View, service: Service) -> bool:
+    """Whether the service ran before a restore that has not succeeded, so it must run again."""
+    check = view.keyed(RestoreCheck, app_of(service.spec.labels))
+    return check is not None and service.spec.name in check.servers

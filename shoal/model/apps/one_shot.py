@@ -11,7 +11,7 @@ from shoal.model.spec.task import RestartPolicy
 
 ONE_SHOT_LABEL = "io.shoal.one-shot"
 """Service label that Shoal sets (`true`): The service [ran
-once](docs/reference/compose-keys.md#services-that-run-once), so later deploys keep it a job.
+once](docs/reference/jobs-and-servers.md#when-a-task-exits), so later deploys keep it a job.
 """
 BECAME_JOB = "a job, since it exited with status 0; add restart: always to keep it running"
 

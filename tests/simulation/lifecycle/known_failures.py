@@ -36,19 +36,4 @@ KNOWN = {
         "scale_during_a_migration",
         "During an update, another task of the new release starts beside one that migrates.",
     ),
-    "no-migration-on-empty-data": Known(
-        4,
-        "database_is_emptied",
-        "A deploy does not run a finished migration again on an emptied database.",
-    ),
-    "workers-become-a-job": Known(
-        4,
-        "one_of_three_workers_exits_with_0",
-        "One replica that exits with 0 turns its whole service into a job.",
-    ),
-    "failed-job-repeats": Known(
-        4,
-        "seed_without_a_restart_policy_fails",
-        "A job without `restart` repeats after its deploy has failed, and nobody is told.",
-    ),
 }

@@ -15,7 +15,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.journal_entries import entries_of, working_spec
 from manager.state.kept_networks import aliases_of, missing_in
-from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.lifecycle.roles import is_reachable
 from shoal.model.defaults import is_job
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec

@@ -27,7 +27,7 @@ from manager.state.kept_networks import (
     merged,
     missing_in,
 )
-from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.lifecycle.roles import is_reachable
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
 from shoal.model.apps.change_order import NamesByNetwork

@@ -8,7 +8,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.ingress.backends import backend_port
 from manager.ingress.handover import targets_of
 from manager.state.kept_networks import aliases_of
-from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.lifecycle.roles import is_reachable
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job

@@ -18,7 +18,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.state.capabilities import managers_have
-from manager.state.lifecycle.one_shots import is_reachable
+from manager.state.lifecycle.roles import is_reachable
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from manager.store.draft import Draft

@@ -9,8 +9,11 @@ from manager.apps.rollout.reporting.overlap_hint import (
     with_port_hint,
 )
 from manager.apps.rollout.reporting.wording import failure_of
-from manager.orchestration.tasks.readiness import update_state
+from manager.orchestration.tasks.readiness import readiness_of, update_state
+from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.app_rollbacks import is_restoring
+from manager.state.lifecycle.failed_jobs import repeat_notice, tasks_to_give_up
+from manager.state.lifecycle.role_table import command_for
 from manager.state.serving import count_tasks
 from manager.state.view import View
 from shoal.model.apps.versions import short_name
@@ -39,6 +42,8 @@ def failed_state(
     outcome = with_port_hint(view, _outcome(view, step, timers, is_written=is_written), trouble)
     if failed_beside_old_task(view, trouble):
         outcome = with_overlap_hint(outcome, step.spec)
+    if is_written and (outlook := _outlook(view, step, timers)):
+        outcome += f"\n{outlook}"
     failure = failure_of(short_name(step.spec), replace(trouble, message=message), outcome)
     return StepState(
         phase=Phase.FAILED,
@@ -46,6 +51,25 @@ def failed_state(
         detail=trouble.message,
         failure=replace(failure, rolled_back=is_back),
     )
+
+
+def is_job_given_up(view: View, step: ServiceStep) -> bool:
+    """Whether the failure of a written step keeps tasks of its job from starting."""
+    service = view.service_named(step.spec.name)
+    is_own = service is not None and has_same_tasks(service.spec, step.spec)
+    return bool(service and is_own and tasks_to_give_up(view, service))
+
+
+def _outlook(view: View, step: ServiceStep, timers: StepTimers) -> str:
+    """Say whether a job, or a service that may be one, runs again by itself."""
+    if is_job_given_up(view, step):
+        to_start = command_for("app start", step.spec)
+        return f"The job does not start later by itself: deploy again, or run {to_start}"
+    service = view.service_named(step.spec.name)
+    is_fixed = timers.rolls_back_for is not None and not (timers.watch and timers.watch.trouble)
+    if service is None or is_fixed or not readiness_of(view, service).crashed:
+        return ""
+    return repeat_notice(view, service)
 
 
 def _outcome(view: View, step: ServiceStep, timers: StepTimers, *, is_written: bool) -> str:

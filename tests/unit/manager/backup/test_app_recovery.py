@@ -10,7 +10,7 @@ from manager.apps.history.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.operations.credentials import registry_auth_of
-from manager.state.lifecycle.one_shots import is_on_probation
+from manager.state.lifecycle.roles import Sign, role
 from manager.state.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
@@ -119,7 +119,10 @@ async def test_restored_service_may_become_a_job_only_if_it_could_before(place) 
     async with defined_apps(place) as new:
         assert (await new.recover()).succeeded
         services = map(new.apps.cluster.service, ("server", "young"))
-        assert [is_on_probation(new.memory, service) for service in services] == [False, True]
+        assert [role(new.memory, service).reason for service in services] == [
+            Sign.LONG_RUN,
+            Sign.NONE,
+        ]
 
 
 @with_place

@@ -152,6 +152,8 @@ RELEASED = {
     "not healthy yet; it keeps running, because it may be migrating data": Why.SLOW_START(),
     "replacing all tasks at once": Why.AT_ONCE(),
     "stands by in case its successor fails": Why.STANDS_BY(),
+    "exited with status 0 before the other replicas": Why.EXITED_BESIDE_OTHERS(),
+    "its deploy has failed, so it does not start": Why.DEPLOY_GAVE_UP(),
     "update; the old task stops once this one is prepared": Why.IMAGE_FIRST(),
     "paused until `shoal cluster take-over`": Why.UNTIL_TAKE_OVER(),
     "no active node matches its placement constraints": Why.NO_NODE(),

@@ -12,6 +12,8 @@ from manager.nodes.membership.restart_grace import is_watched
 from shoal.model.api.problems import Problem
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.apps.scale import spec_digest
+from shoal.model.apps.spec_journal import SpecEntry, SpecJournal, Writer, journal_key
 from shoal.model.container import HealthConfig
 from shoal.model.objects import JobStatus, Service, Task
 from shoal.model.shoal_labels import JOB_SCHEDULE
@@ -53,6 +55,9 @@ class Cluster(World):
         status = JobStatus(last_execution=START) if spec.mode.replicated is None else None
         self.put(make_service(spec=spec, created_at=START, job_status=status))
         self.put(ServiceUptime(id=ServiceUptime.id_for("s1")))
+        entry = SpecEntry(by=Writer.ROLLOUT, digest=spec_digest(spec), after=0, app_version=1)
+        key = SpecJournal.id_for(journal_key(self.service))
+        self.put(SpecJournal(id=key, spec_version=1, entries=(entry,)))
         self.advance()
         self.put(make_node("n2"))
 

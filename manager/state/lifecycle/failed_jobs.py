@@ -1,0 +1,46 @@
+"""Says what becomes of a job, or of a service that may be one, after it has failed. Pure.
+
+A migration must not start hours after its deploy has failed, when a node returns. A seed
+without `restart` cannot be told from a server that waits for its database, so it is repeated,
+and its owner is told.
+"""
+
+from manager.state.lifecycle.restart_policy import ended_by_itself, restart_rule_of
+from manager.state.lifecycle.role_table import command_for
+from manager.state.lifecycle.roles import Kind, role
+from manager.state.serving import is_deployed_app
+from manager.state.view import View
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.objects import Service, Task
+from shoal.model.states import RestartCondition, TaskState
+
+
+def tasks_to_give_up(view: View, service: Service) -> list[Task]:
+    """Return the tasks of a job that must not start, or start again, once its deploy fails.
+
+    The retries of a restart policy that the user wrote go on.
+    """
+    if role(view, service).kind is not Kind.JOB:
+        return []
+    iteration = service.job_status.iteration if service.job_status else None
+    tasks = [t for t in view.tasks_of_service(service.id) if t.job_iteration == iteration]
+    failed = [t for t in tasks if ended_by_itself(t) and t.status.state is TaskState.FAILED]
+    if failed and service.spec.task_template.restart_policy is not None:
+        return []
+    return [
+        t for t in tasks if t.wanted and (t.status.state < TaskState.STARTING or t in failed)
+    ]
+
+
+def repeat_notice(view: View, service: Service) -> str:
+    """Return how to end the repetition of a failing service that may be a job, or ""."""
+    spec, rule = service.spec, restart_rule_of(view, service.spec)
+    if rule.condition is RestartCondition.NONE or rule.max_attempts:
+        return ""
+    is_deployed = is_deployed_app(view, app_of(spec.labels))
+    if not is_deployed or role(view, service).kind not in (Kind.UNDECIDED, Kind.JOB):
+        return ""
+    return (
+        f"Shoal keeps repeating {short_name(spec)} after each failure. To end that, run"
+        f' {command_for("app stop", spec)}. If it should run only once, set restart: "no"'
+    )

@@ -1,0 +1,78 @@
+"""Finds the services that are about to start on empty volumes. Pure.
+
+A volume counts as new only if every node reports that it has none of that name. Nothing tells
+that about host paths, file servers and volume plugins, so their data never counts as new.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from manager.state.view import View, adopted_volumes
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import mounts_in
+from shoal.model.formats.wording import first_names
+from shoal.model.nodes.plugins import is_volume_plugin
+from shoal.model.objects import Service
+from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.local_volumes import is_named_by_node
+from shoal.model.volumes.locations import NodeVolumes
+
+_NAMED = 5
+
+
+class NewData(NamedTuple):
+    """`owners` have at least one new volume. `is_all`: there is some, and no other data."""
+
+    owners: tuple[Service, ...] = ()
+    is_all: bool = False
+
+    @property
+    def description(self) -> str:
+        names = first_names([short_name(owner.spec) for owner in self.owners], _NAMED)
+        return f"{'the' if self.is_all else 'some'} data of {names} is new"
+
+
+def new_data(view: View, services: Iterable[Service]) -> NewData:
+    """Return which of the services will write to a volume that does not exist now."""
+    owners, has_old_data = [], False
+    for service in services:
+        adopted = adopted_volumes(view, service)
+        anonymous = (
+            (Storage("volume", name) for name in adopted.names.values()) if adopted else ()
+        )
+        storages = (*data_mounts(service.spec).values(), *anonymous)
+        are_new = [_is_new(view, service, storage) for storage in storages]
+        has_old_data |= not all(are_new)
+        if any(are_new):
+            owners.append(service)
+    return NewData(tuple(owners), is_all=bool(owners) and not has_old_data)
+
+
+def _is_new(view: View, service: Service, storage: Storage) -> bool:
+    name = storage.source
+    if storage.type != "volume" or is_named_by_node(name) or _has_driver(service.spec, name):
+        return False
+    if view.keyed(ReplicatedVolume, name) is not None or _is_mounted(view, service, name):
+        return False
+    reports = (view.keyed(NodeVolumes, node.id) for node in view.nodes())
+    return all(known is not None and known.report.lacks(name) for known in reports)
+
+
+def _has_driver(spec: ServiceSpec, name: str) -> bool:
+    """Whether a plugin or a driver option may give the volume files that exist already."""
+    options = (mount.volume_options for mount in mounts_in(spec) if mount.source == name)
+    drivers = (option.driver_config for option in options if option is not None)
+    return any(d is not None and (is_volume_plugin(d.name) or d.options) for d in drivers)
+
+
+def _is_mounted(view: View, service: Service, name: str) -> bool:
+    """Whether a task has the volume, which its node may not have reported yet."""
+    return any(
+        mount.source == name
+        for task in view.tasks_of_service(service.id)
+        if task.status.state >= TaskState.STARTING and not task.ended
+        for mount in mounts_in(task.service_spec)
+    )

@@ -1,0 +1,170 @@
+"""Decides whether a service is a job or a server. Pure.
+
+A seed and a server can look alike in a Compose file, so Shoal guesses from signs. Only `role`
+makes that guess; `role_table` says what each command does with it. The manual prints `SIGNS`.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from enum import Enum
+from typing import NamedTuple
+
+from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.member_groups import is_certain_member
+from manager.state.view import View
+from shoal.model.apps.one_shot import ServiceUptime, is_one_shot, may_run_once
+from shoal.model.apps.scale import spec_digest
+from shoal.model.apps.spec_journal import SpecJournal, Writer, journal_key
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
+from shoal.model.defaults import endpoint_of, is_job, job_schedule, restart_rule
+from shoal.model.ingress.routes import routes_of
+from shoal.model.objects import Service
+from shoal.model.run_options import address_ports
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import RestartCondition
+
+SERVER_UPTIME = timedelta(minutes=10)
+"""A service is no longer undecided once one of its tasks has run for so long."""
+LONGEST_DEPLOY = timedelta(hours=1)
+"""How long an unfinished app version counts as deploying; its client may have gone."""
+_SETUP = re.compile(r"init(db|iate|ializer?)?|setup|create[a-z]*|creator|migrat[a-z]+")
+
+
+class Kind(Enum):
+    """A worker is meant to keep running too, but may yet be a long import."""
+
+    SERVER = "server"
+    WORKER = "worker"
+    UNDECIDED = "undecided"
+    JOB = "job"
+    CRON_JOB = "cron job"
+
+
+class Sign(Enum):
+    """The reasons for a role, in the words of the manual."""
+
+    SCHEDULE = "It has a schedule."
+    CONVERTED = "Shoal made it a job, because all its replicas exited with 0."
+    JOB_MODE = (
+        "Its `deploy.mode` is a job mode, or a service awaits it with"
+        " `service_completed_successfully`."
+    )
+    REACHABLE = "It has a published port, a domain or another route."
+    MEMBER = "It is a member of a cluster."
+    AWAITED_SETUP = (
+        "A service awaits it with `service_healthy`, and it has no `restart` key and has not"
+        " run for 10 minutes yet. It may be a setup step, so its own exit counts as that of an"
+        " undecided service."
+    )
+    AWAITED_HEALTHY = "A service awaits it with `service_healthy` otherwise."
+    LONG_RUN = "One of its tasks has ever run for 10 minutes."
+    RESTARTS_ALWAYS = "It has `restart: always` or `restart: unless-stopped`."
+    OLDER = "Shoal 0.5 or earlier, or the `docker` CLI, created it."
+    CHANGED_BY_CLI = "It has no `restart` key, and the `docker` CLI made its last change."
+    NONE = "None of the above applies."
+
+
+class Role(NamedTuple):
+    """`has_job_name`: it may become a job, and is named like one, as `mongo-init` is."""
+
+    kind: Kind
+    reason: Sign
+    has_job_name: bool
+
+
+class _Rule(NamedTuple):
+    kind: Kind
+    applies: Callable[[View, Service], object]
+
+
+def role(view: View, service: Service) -> Role:
+    """Return the role that the service's first sign gives it."""
+    spec = service.spec
+    reason = next(sign for sign, rule in SIGNS.items() if rule.applies(view, service))
+    words = re.findall("[a-z]+", short_name(spec).lower())
+    may_be_setup = may_run_once(spec) and not endpoint_of(spec).ports
+    return Role(SIGNS[reason].kind, reason, may_be_setup and any(map(_SETUP.fullmatch, words)))
+
+
+def is_reachable(spec: ServiceSpec) -> bool:
+    """Whether the service has a published port or a route."""
+    routes = routes_of(spec)
+    has_ports = endpoint_of(spec).ports or address_ports(spec.labels)
+    return bool(has_ports or routes.routers or routes.backends)
+
+
+def is_older(view: View, service: Service) -> bool:
+    """Whether nothing is known about the service's past, because no rollout has recorded it."""
+    # COMPAT(stored 0.5): A service from before 0.6 has no record.
+    return view.keyed(ServiceUptime, service.id) is None
+
+
+def is_being_created(view: View, service: Service, now: datetime) -> bool:
+    """Whether the app version that created the service is still deploying."""
+    app = app_of(service.spec.labels)
+    if not app or service.spec_version != 1 or now > service.created_at + LONGEST_DEPLOY:
+        return False
+    version = max(view.all_keyed(AppVersion, app), key=lambda v: v.number, default=None)
+    if version is None or version.state is not VersionState.UNFINISHED or version.restores:
+        return False
+    is_created_by_it = version.source != ENGINE_API and version.updated_at <= service.created_at
+    return is_created_by_it and version.services.get(service.spec.name) == service.spec
+
+
+def _has_run_long(view: View, service: Service) -> bool:
+    record = view.keyed(ServiceUptime, service.id)
+    return record is not None and record.is_server
+
+
+def _is_new(view: View, service: Service) -> bool:
+    return not (is_older(view, service) or _has_run_long(view, service))
+
+
+def _is_awaited_healthy(view: View, service: Service) -> bool:
+    waits = stored_dependencies(view, app_of(service.spec.labels))
+    return any(own.get(service.spec.name) == "service_healthy" for own in waits.values())
+
+
+def _is_awaited_setup(view: View, service: Service) -> bool:
+    """A setup step may get healthy once it has made certificates, and exit later."""
+    is_new = may_run_once(service.spec) and _is_new(view, service)
+    return (
+        is_new and _is_awaited_healthy(view, service) and not _was_changed_by_cli(view, service)
+    )
+
+
+def _restarts_always(spec: ServiceSpec) -> bool:
+    policy = spec.task_template.restart_policy
+    is_unlimited = policy is not None and not policy.max_attempts
+    return is_unlimited and restart_rule(spec).condition is RestartCondition.ANY
+
+
+def _was_changed_by_cli(view: View, service: Service) -> bool:
+    """Whether no rollout wrote the spec. One of `docker stack deploy` stays as in Swarm."""
+    if not may_run_once(service.spec):
+        return False
+    journal, digest = view.keyed(SpecJournal, journal_key(service)), spec_digest(service.spec)
+    writers = [
+        entry.by
+        for entry in (journal.entries if journal else ())
+        if entry.digest == digest and entry.by is not Writer.UNDO
+    ]
+    return writers[-1:] != [Writer.ROLLOUT]
+
+
+SIGNS: Mapping[Sign, _Rule] = {
+    Sign.SCHEDULE: _Rule(Kind.CRON_JOB, lambda _, s: job_schedule(s.spec)),
+    Sign.CONVERTED: _Rule(Kind.JOB, lambda view, s: is_one_shot(s.spec) and _is_new(view, s)),
+    Sign.JOB_MODE: _Rule(Kind.JOB, lambda _, s: is_job(s.spec)),
+    Sign.REACHABLE: _Rule(Kind.SERVER, lambda _, s: is_reachable(s.spec)),
+    Sign.MEMBER: _Rule(Kind.SERVER, is_certain_member),
+    Sign.AWAITED_SETUP: _Rule(Kind.SERVER, _is_awaited_setup),
+    Sign.AWAITED_HEALTHY: _Rule(Kind.SERVER, _is_awaited_healthy),
+    Sign.LONG_RUN: _Rule(Kind.WORKER, _has_run_long),
+    Sign.RESTARTS_ALWAYS: _Rule(Kind.WORKER, lambda _, s: _restarts_always(s.spec)),
+    Sign.OLDER: _Rule(Kind.WORKER, is_older),
+    Sign.CHANGED_BY_CLI: _Rule(Kind.WORKER, _was_changed_by_cli),
+    Sign.NONE: _Rule(Kind.UNDECIDED, lambda _view, _service: True),
+}
+"""The first sign that applies decides."""

@@ -1,0 +1,18 @@
+"""The signs of jobs and servers, and what each command does with a service that has ended."""
+
+from manager.state.lifecycle.role_table import COLUMNS, TABLE
+from manager.state.lifecycle.roles import SIGNS
+from scripts.reference.markdown import REFERENCE, filled, table
+
+PAGE = REFERENCE / "jobs-and-servers.md"
+
+
+def page_text() -> str:
+    signs = ((sign.value, rule.kind.value.capitalize()) for sign, rule in SIGNS.items())
+    header = ("What happens", *(kind.value.capitalize() for kind in COLUMNS))
+    answers = (
+        (occasion.value, *(answer.value for answer in row)) for occasion, row in TABLE.items()
+    )
+    return filled(
+        PAGE, {"signs": table(("Sign", "Role"), signs), "commands": table(header, answers)}
+    )
