@@ -31,7 +31,7 @@ from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.files.bind_records import AppBinds
-from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
@@ -131,7 +131,7 @@ _NOT_LOGGED = (
     *(RolloutOrder, KeptNetworks),
     *(GitBranch, GitLog, GitRiskIDs),
     ListeningPorts,
-    *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, AppRoutes),
+    *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, Migrations, AppRoutes),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

@@ -23,7 +23,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_work import DataWork
-from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.version_ledger import AppLedger
@@ -68,7 +68,7 @@ _KINDS: dict[type[StoredObject], str] = {
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
-    *(FirstStarts, RolloutOrder, KeptNetworks),
+    *(FirstStarts, Migrations, RolloutOrder, KeptNetworks),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

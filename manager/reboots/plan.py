@@ -6,6 +6,7 @@ from shlex import quote
 
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.services.member_readiness import Presences
+from manager.apps.services.service_risks import migration_risks
 from manager.reboots.obstacles import (
     before_moves,
     failed_updates,
@@ -54,6 +55,8 @@ def reboot_plan(
             )
         )
         warnings += _warnings(later, node)
+        migrations = migration_risks(today, today.tasks_of_node(node.id))
+        warnings += (risk.message for risk in migrations)
         if node is not nodes[0]:
             warnings += (f"{node.name} waits for {w}" for w in failed_updates(today, node))
     waits_for = before_moves(today, nodes[0], Presences(today), now) if nodes else ""

@@ -33,7 +33,7 @@ from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.files.compose_files import ComposeFiles, app_owner, service_owner
-from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
@@ -188,6 +188,7 @@ KINDS = (
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutOrder, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(FirstStarts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(Migrations, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppRoutes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(ListeningPorts, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DataWork, Owner.APP, Lifetime.HISTORY, affects_plans=False),

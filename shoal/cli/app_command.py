@@ -2,7 +2,7 @@
 
 import argparse
 
-from shoal.cli.apps import lifecycle, ps, remove
+from shoal.cli.apps import accept_data, lifecycle, ps, remove
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.backup import app_backups, app_restore, restore_tests
 from shoal.cli.client.command import add_connection_arguments
@@ -15,6 +15,7 @@ _MODULES = (
     app_backups,
     app_restore,
     restore_tests,
+    accept_data,
 )
 """Each module adds its subcommands, as `shoal.cli.subcommands` describes."""
 

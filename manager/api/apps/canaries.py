@@ -1,6 +1,6 @@
 """Listing, promoting and aborting canaries: HTTP handlers over `manager.apps`."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from aiohttp import web
 
@@ -15,6 +15,7 @@ from manager.apps.api_views.canaries import (
 )
 from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.rollout.following import Follower
+from manager.apps.services.service_risks import migration_risks
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
@@ -52,10 +53,19 @@ class CanaryHandlers:
 
     @handles(shoal_routes.CANARY_ABORT)
     async def abort(self, call: Call) -> web.StreamResponse:
-        return await self._decide(call, CanaryDecider.abort, 0)  # it must not wait for counts
+        # It must not wait for counts, or for the answer to a question.
+        view = self._backend.operations.memory
+        canaries = canaries_of(view, call.parts["app"])
+        tasks = (t for canary, _ in canaries for t in view.tasks_of_service(canary.candidate))
+        warnings = [risk.warning for risk in migration_risks(view, tasks)]
+        return await self._decide(call, CanaryDecider.abort, 0, warnings)
 
     async def _decide(
-        self, call: Call, decide: Callable[[CanaryDecider], Awaitable[int]], seconds: float
+        self,
+        call: Call,
+        decide: Callable[[CanaryDecider], Awaitable[int]],
+        seconds: float,
+        warnings: Iterable[str] = (),
     ) -> web.StreamResponse:
         backend, app = self._backend, call.parts["app"]
         request = await call.body(CanaryDecision)
@@ -67,7 +77,7 @@ class CanaryHandlers:
             )
         )
         return await roll_out(
-            call, Follower(backend.operations, backend.ask_agent, app, version), ()
+            call, Follower(backend.operations, backend.ask_agent, app, version, warnings), ()
         )
 
     async def _traffic(self, app: str, seconds: float) -> dict[str, Traffic]:

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from manager.api.apps.editor.settings_rollout import lasting_stream
 from manager.api.backend import Backend
+from manager.apps.commands.data_acceptance import accept_data
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
 from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.runs import Runs
@@ -20,6 +21,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.api.apps.lifecycle import (
+    AcceptedData,
     CopyRequest,
     LifecycleRequest,
     RunRequest,
@@ -77,6 +79,12 @@ class LifecycleHandlers:
         response, send = await lasting_stream(call)
         await watch.run(send)
         return response
+
+    @handles(shoal_routes.APP_ACCEPT_DATA)
+    async def accept_data(self, call: Call) -> web.StreamResponse:
+        request, app = await call.body(AcceptedData), call.parts["app"]
+        names = await accept_data(self._operations, app, request.services)
+        return call.json(AcceptedData(services=names))
 
     @handles(shoal_routes.APP_RUN)
     async def run(self, call: Call) -> web.StreamResponse:

@@ -15,6 +15,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.settings import read_settings
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.selection import dependencies
+from manager.apps.services.service_risks import stop_risks
 from manager.apps.verdict.waits import wait_for_stop
 from manager.apps.volumes.bind_volumes import known_volumes
 from manager.apps.volumes.volume_removal import (
@@ -36,6 +37,7 @@ from manager.state.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps.deploys import AppRemoval, DeployEvent, RemovalWait
+from shoal.model.apps.first_starts import Migrations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
@@ -134,6 +136,7 @@ class AppRemover:
             kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
             volume_notes=volumes.anonymous,
             kept_reviews=tuple(review.own_name for review in reviews_of(view, app)),
+            warnings=tuple(risk.message for risk in stop_risks(view, services)),
         )
 
     def _keeps_settings(self, volumes: AppVolumes) -> bool:
@@ -225,6 +228,8 @@ class AppRemover:
         else:
             kinds += kinds_of(Owner.APP, Lifetime.DATA)
         changes += tuple(map(Delete, records_of(view, kinds, app)))
+        if self._nodes is not None:  # its volumes are deleted
+            changes += delete(view, Migrations, app)
         if view.keyed(AppPlacement, app) is None:  # otherwise it lasts as long as the pins
             changes += tuple(delete(view, AppDockerenv, app))
         return Group(changes, f"app {app} removed"), None

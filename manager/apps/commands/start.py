@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
+from manager.apps.api_views.slow_starts import interruption_warnings
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
 from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.history.history_store import read_history
@@ -148,6 +149,8 @@ class Start:
         )
         looks = [self._watcher.look(service, now) for service in services]
         self._overdue = overdue_failures(self._memory, looks, now)
+        for warning in interruption_warnings(self._memory, self._app, now):
+            self._watcher.advise(warning)
         shown = (_progress(self._steps[name], s) for name, s in states.services.items())
         await lines.show(shown, self._watcher.new_advice())
         return states.is_done or bool(self._overdue)

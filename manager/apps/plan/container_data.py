@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.service_risks import stop_risks
 from manager.state.capabilities import has_capability
 from manager.state.lifecycle import container_data as rule
 from manager.state.view import View, is_lost
@@ -31,16 +32,13 @@ async def restart_risks(
     view: View, named: Iterable[Service], ask: AskAgent
 ) -> tuple[RiskyChange, ...]:
     """Return the risks of stopping or restarting services, and so their sidecars."""
-    ending = (
+    ending = [
         service for owner in named for service in (owner, *view.sidecars_of(owner.spec.name))
-    )
+    ]
     specs: dict[str, ServiceSpec] = {service.id: service.spec for service in ending}
     found = await _data_at_risk(view, specs, ask)
-    return tuple(
-        _risk(spec, _replacement(spec, found[key]))
-        for key, spec in specs.items()
-        if key in found
-    )
+    lost = (_risk(s, _replacement(s, found[key])) for key, s in specs.items() if key in found)
+    return (*stop_risks(view, ending), *lost)
 
 
 async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> DeployPlan:

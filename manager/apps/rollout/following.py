@@ -16,6 +16,7 @@ from manager.apps.api_views.canaries import (
     progress_detail,
     watched_of,
 )
+from manager.apps.api_views.slow_starts import interruption_warnings
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.history.releases import is_of_settings
 from manager.apps.history.versions import overruled, stored_versions
@@ -47,6 +48,7 @@ from manager.apps.volumes.image_volumes import (
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.operations.operations import Operations
+from manager.state.data_locks import work_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
@@ -220,7 +222,7 @@ class Follower:
         looks = {name: self._watcher.look(service, now) for name, service in starting.items()}
         shown = [*data_lines(self._memory, rollout), *self._lines(rollout, looks)]
         await lines.show(shown, self._watcher.new_advice())
-        news: list[Progress | str] = [*rollout.notices]
+        news: list[Progress | str] = [*rollout.notices, *self._interruptions(rollout, now)]
         if (check := self._check) is not None:
             news += (*check.ingress, *self._waiting_lines(check))
         for line in news:
@@ -246,6 +248,11 @@ class Follower:
             f" see `shoal ps {self._app}`"
         )
         return RolloutResult(succeeded=False, summary=summary)
+
+    def _interruptions(self, rollout: AppRollout, now: datetime) -> Iterable[str]:
+        work = work_of(self._memory, rollout)
+        replaces_data = work is not None and bool(work.job) and rollout.result is None
+        return () if replaces_data else interruption_warnings(self._memory, self._app, now)
 
     def _starting(self, rollout: AppRollout) -> dict[str, Service]:
         """Return the services that the rollout waits for; during a canary, the candidate."""

@@ -30,6 +30,7 @@ from manager.orchestration.updates.rollback_target import (
     fallback_spec,
     has_working_tasks,
 )
+from manager.state.lifecycle.first_starts import forbids_rollback
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.view import View
 from shoal.model.apps.scale import with_scale_of
@@ -126,13 +127,16 @@ class ServiceJudge:
 
     def _conclude(self, service: Service, look: ServiceVerdict, harm: str) -> None:
         own = self._own
+        # `--timeout` is the user's limit for this service's own start, and for nothing else.
+        has_timed_out = bool(self._at.rollout.timeout) and isinstance(look, Failed)
+        must_stay = not has_timed_out and forbids_rollback(self._view, service)
         if (cause := own.timers.rolls_back_for) is not None:
             own.show("Rolling back", cause.message)
             if isinstance(look, Working) and cause.message == own.timers.undone_for:
                 own.skip(cause.message, "Rolled back")
             elif not isinstance(look, Waiting):
                 own.fail(cause)
-        elif harm and fallback_spec(self._view, service) is not None:
+        elif harm and not must_stay and fallback_spec(self._view, service) is not None:
             own.write(Effect.ROLL_BACK)
         elif harm and service.previous_spec is not None:
             own.fail(Trouble(harm))
@@ -142,7 +146,7 @@ class ServiceJudge:
             if isinstance(look, Waiting) or not is_marked or own.write(Effect.CLEAR_ROLLBACK):
                 self._show(service, look)
                 self._note_node_faults(look)
-        elif _may_roll_back(self._view, service):
+        elif not must_stay and _may_roll_back(self._view, service):
             own.write(Effect.ROLL_BACK)
         else:
             own.fail(look.trouble)

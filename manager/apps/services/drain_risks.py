@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from shlex import quote
 
-from manager.apps.services.service_risks import adopted_paths
+from manager.apps.services.service_risks import adopted_paths, migration_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
@@ -34,9 +34,10 @@ from shoal.model.volumes.locations import VolumeClaim
 
 
 def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
-    """Return a risk for each replicated service that writes to the node's disk."""
+    """Return a risk for each service that writes to the node's disk, or migrates data there."""
+    migrations = migration_risks(view, view.tasks_of_node(node.id))
     if is_lost(node):
-        return tuple(_of_lost_node(view, node))
+        return (*migrations, *_of_lost_node(view, node))
     risks = {
         RiskyChange(
             kind=RiskKind.DRAIN,
@@ -49,7 +50,7 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
         if mode_of(service.spec) is Mode.REPLICATED
         for text in _effects(view, service, task, node)
     }
-    return tuple(sorted(risks, key=lambda risk: risk.message))
+    return (*migrations, *sorted(risks, key=lambda risk: risk.message))
 
 
 def dispensable_members(view: View, node: Node) -> Iterator[str]:

@@ -1,8 +1,20 @@
-"""Finds the risks of one service's update, given the state of its volumes. Pure."""
+"""Finds the risks of one service's update, and of ending its tasks. Pure."""
 
+from collections.abc import Iterable
+
+from manager.orchestration.tasks.slots import compare_specs
+from manager.state.lifecycle.first_starts import (
+    may_be_migrating,
+    migrating_tasks,
+    started_service,
+)
+from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, adopted_volumes
-from shoal.model.apps.risks import RiskyChange, update_risks
-from shoal.model.objects import Service
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk, update_risks
+from shoal.model.apps.versions import app_of
+from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.defaults import is_global
+from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -14,4 +26,42 @@ def adopted_paths(view: View, service: Service) -> list[str]:
 
 def service_risks(view: View, service: Service, spec: ServiceSpec) -> list[RiskyChange]:
     """Return the risks of updating the service to this spec."""
-    return update_risks(service.spec, spec, adopted_paths(view, service))
+    return [
+        *update_risks(service.spec, spec, adopted_paths(view, service)),
+        *migration_risks(view, _ended_by(view, service, spec)),
+    ]
+
+
+def _ended_by(view: View, service: Service, spec: ServiceSpec) -> list[Task]:
+    """Return the migrating tasks that an update ends. Scaling down takes their slots last."""
+    tasks = migrating_tasks(view, [service])
+    own = [task for task in tasks if task.service_id == service.id]
+    if not compare_specs(service.spec, spec)[0]:
+        return tasks
+    if not own or is_global(spec) is not is_global(service.spec):
+        return own
+    if is_global(spec):
+        return []
+    if shares_namespaces(view, spec):
+        return [task for task in own if task.slot > most_replicas(spec)]
+    return own[most_replicas(spec) :]
+
+
+def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
+    """Return what every command says before it ends these tasks: a risk for each service."""
+    names = {started_service(t.service_spec) for t in ended if may_be_migrating(view, t)}
+    return [
+        service_risk(
+            RiskKind.MIGRATION_ENDED,
+            service.spec,
+            "it may be importing or migrating data, and ending its task can leave that data"
+            " incomplete. To avoid that, wait until `shoal ps"
+            f" {app_of(service.spec.labels)}` shows that it is ready",
+        )
+        for service in filter(None, map(view.service_named, sorted(names)))
+    ]
+
+
+def stop_risks(view: View, services: Iterable[Service]) -> list[RiskyChange]:
+    """Return the risks of ending all tasks of these services, and their canaries."""
+    return migration_risks(view, migrating_tasks(view, services))

@@ -33,7 +33,7 @@ from manager.orchestration.tasks.readiness import (
 from manager.orchestration.tasks.slots import awaits_reboot, slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import is_completed_early, rule_of
 from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
-from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.first_starts import has_no_time_limit
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.lifecycle.restarting_nodes import restarting_nodes
 from manager.state.lifecycle.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role
@@ -302,8 +302,8 @@ def _is_pulling(tasks: Readiness, alarm: Alarm) -> bool:
 
 
 def slow_task_of(view: View, service: Service) -> Task | None:
-    """Return a task that may be importing or migrating data; one with a failed check first."""
-    slow = (t for t in view.tasks_of_service(service.id) if is_starting_slowly(view, t))
+    """Return a task that may be migrating data, or waits to; one with an error first."""
+    slow = (t for t in view.tasks_of_service(service.id) if has_no_time_limit(view, t))
     return min(slow, key=lambda task: (not task.status.err, task.id), default=None)
 
 
@@ -379,7 +379,7 @@ def _is_excused(
 ) -> bool:
     """Whether the tasks wait for something that has a limit of its own, or must have none."""
     if not update_rule(service.spec).strict and (
-        any(is_starting_slowly(view, task) for task in tasks.coming)
+        any(has_no_time_limit(view, task) for task in tasks.coming)
         or (watch.crashes and _awaits_import(view, service, alarm))
     ):
         return True
@@ -544,7 +544,7 @@ def _stall(
 
 
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
-    if is_starting_slowly(view, blocked):  # only a user's deadline gets here
+    if has_no_time_limit(view, blocked):  # only a user's deadline gets here
         return update_rule(service.spec).deadline
     if (port := parse_cause(blocked.status.err).kind) in CLOSED_PORTS:
         return PORT_WAITS.get(port, update_rule(service.spec).deadline)

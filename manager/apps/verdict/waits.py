@@ -2,22 +2,24 @@
 
 from collections.abc import Iterable
 from datetime import timedelta
+from shlex import quote
 from typing import NamedTuple
 
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.first_starts import is_starting_slowly, resumed_migration
 from manager.state.lifecycle.job_runs import awaited_run, is_run
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.stop_times import stop_time
-from manager.state.view import View, is_shutting_down
+from manager.state.view import View, is_lost, is_shutting_down
+from shoal.model.apps.first_starts import Migration
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, job_schedule, runs_in_utc
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.services.lifecycle_hooks import POST_START
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.model.stored_causes import Why, parse_cause
 
 QUIET = timedelta(seconds=5)
@@ -54,6 +56,8 @@ def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
         return wait
     if (node := _silent_node(view, task) or awaited_silent_node(view, task)) is not None:
         return _wait_for_node(view, node)
+    if task.status.err and (migration := resumed_migration(view, task)) is not None:
+        return Wait(advice=_advice_on_migration(view, task, migration))
     if task.status.err:
         return Wait(advice=_advice_on_port(view, task, limit))
     old = view.task(task.replaces) if task.replaces is not None else None
@@ -121,6 +125,21 @@ def _wait_for_node(view: View, node: Node) -> Wait:
         f"waiting for Shoal to start on node {name}",
         f"Shoal was restarted or stopped on node {name}. If it does not come back by itself,"
         " an admin must run `systemctl start shoal` there",
+    )
+
+
+def _advice_on_migration(view: View, task: Task, migration: Migration) -> str:
+    node, app = view.node(migration.node), app_of(task.service_spec.labels)
+    way_on = "Give it a node on which it can run"
+    if node is not None and node.spec.availability != Availability.ACTIVE:
+        way_on = f"To go on, an admin must run `shoal node activate {quote(node.name)}`"
+    elif node is not None and is_lost(node):
+        way_on = f"To go on, an admin must bring node {node.name} back"
+    name = migration.service.removeprefix(f"{app}_")
+    return (
+        f"service {name} waits for a node, and is not rolled back, because it may have left an"
+        f" import or migration unfinished. {way_on}. A deploy, rollback or restore takes over"
+        f" at once: `shoal status {app}` says what each does to the data"
     )
 
 

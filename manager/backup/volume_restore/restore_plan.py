@@ -6,6 +6,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from manager.apps.services.service_risks import stop_risks
 from manager.backup.volume_restore.cautions import about_doubts, cautions
 from manager.backup.volume_restore.clients import Clients
 from manager.backup.volume_restore.start_obstacles import missing_images
@@ -219,6 +220,7 @@ def describe(
     if services:
         effects.append(f"these services stop meanwhile: {first_names(services, 10)}")
     effects += restoration.clients.effects if restoration.clients else ()
+    effects += (risk.message for risk in stop_risks(view, view.services_of_app(app)))
     if not will_deploy and (waiting := undeployed(view, volumes)):
         names = first_names([volume.volume for volume in waiting], 10)
         effects.append(f"the restore waits for the first deploy, to load a dump into {names}")

@@ -25,7 +25,11 @@ from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.earlier_state import earlier_state, nodes_ahead
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
-from manager.monitoring.problems.first_starts import slow_canaries, with_ways_on_and_back
+from manager.monitoring.problems.first_starts import (
+    interrupted_starts,
+    slow_canaries,
+    with_ways_on_and_back,
+)
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.host_reports import reported_problems
@@ -49,7 +53,7 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.first_starts import has_no_time_limit
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -111,6 +115,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *still_kept_networks(view),
         *canary_problems(view, facts, troubled),
         *slow_canaries(view, facts),
+        *interrupted_starts(view, facts),
         *services_at_max(view, facts, troubled),
         *crowded_services(view, facts, troubled),
         *owners_without_sidecars(view),
@@ -137,7 +142,7 @@ def _absent_nodes(view: View) -> tuple[list[Node], list[Node], list[Node]]:
 
 def _of_service(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
     problem, task = service_problem(view, troubles, facts), troubles[0].task
-    if task is not None and is_starting_slowly(view, task):
+    if task is not None and has_no_time_limit(view, task):
         return with_ways_on_and_back(view, problem, task, facts)
     return problem
 

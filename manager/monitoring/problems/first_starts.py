@@ -1,17 +1,26 @@
-"""Reports a task that is not ready, and runs on because it may be migrating data."""
+"""Reports imports and migrations: those that may still run, and interrupted ones."""
 
 from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.apps.api_views.slow_starts import ways_on_and_back
+from manager.apps.api_views.slow_starts import describe_interruption, ways_on_and_back
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.orchestration.tasks.readiness import trouble_of
-from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.first_starts import has_no_time_limit, interruptions
 from manager.state.view import View
-from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.api.problems import (
+    INTERRUPTED,
+    Action,
+    Problem,
+    ProblemKind,
+    Request,
+    Severity,
+)
+from shoal.model.api.routes.shoal_routes import APP_ACCEPT_DATA
+from shoal.model.apps.first_starts import Migration, Migrations
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.objects import Task
@@ -54,7 +63,46 @@ def slow_canaries(view: View, facts: Facts) -> Iterator[Problem]:
 
 
 def _is_late(view: View, task: Task, facts: Facts) -> bool:
-    if not task.status.err or not is_starting_slowly(view, task):
+    if not task.status.err or not has_no_time_limit(view, task):
         return False
     is_unhealthy = parse_cause(task.status.err).kind is Why.SLOW_START
     return is_unhealthy or (facts.now - task.created_at).total_seconds() >= _PORT_SECONDS
+
+
+def interrupted_starts(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield a problem for each service whose first start was interrupted."""
+    for record in view.all_keyed(Migrations):
+        app = record.id.partition("/")[2]
+        for entry in interruptions(view, app):
+            yield _interrupted_start(view, app, entry, facts)
+
+
+def _interrupted_start(view: View, app: str, entry: Migration, facts: Facts) -> Problem:
+    told = describe_interruption(view, app, entry, facts.now)
+    names, actions = [entry.service], []
+    if view.service_named(entry.service) is not None:
+        link = f"/services/{entry.service}/logs"
+        actions.append(Action(label="Read the logs", command=told.logs, link=link))
+    else:  # it was renamed or dropped, and the others have its data
+        names = sorted(service.spec.name for service in view.services_of_app(app))
+    if told.accept:
+        body = {"Services": [entry.service.removeprefix(f"{app}_")]}
+        actions.append(
+            Action(
+                label="If the data is complete, accept it",
+                command=told.accept,
+                request=Request(path=APP_ACCEPT_DATA.path(app=app), body=body),
+                confirm="This ends the warning for good, and changes no data.",
+            )
+        )
+    return Problem(
+        id=f"{INTERRUPTED}{entry.service}",
+        # COMPAT(peer 0.6): Released clients cannot decode a new kind.
+        kind=ProblemKind.TASK_FAILED,
+        severity=Severity.WARNING,
+        title=capitalized(told.title),
+        reason=sentences(told.reason),
+        since=entry.began_at,
+        services=tuple(names),
+        actions=tuple(actions),
+    )

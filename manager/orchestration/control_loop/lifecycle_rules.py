@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.view import View
-from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
@@ -17,7 +17,9 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
+from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import KeyedObject, Node, Service, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import AppRollout
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
@@ -81,31 +83,48 @@ def canary(event: Event, view: View) -> Iterable[str]:
     return [record.service_id for record in view.all_keyed(Canary) if record.app == app]
 
 
+_OF_STARTS: tuple[type[KeyedObject], ...] = (FirstStarts, Migrations, AppRestore)
+
+
 def starting_apps(view: View) -> Iterable[str]:
-    records = (*view.all_keyed(FirstStarts), *view.all_keyed(AppRestore))
-    apps = {record.id.partition("/")[2] for record in records}
+    apps = {app for kind in _OF_STARTS for app in _apps_with(view, kind)}
     return sorted(apps.union(_apps_that_lack(view, view.all_keyed(VolumeClaim))))
 
 
 @on_change_of(
-    FirstStarts, AppRestore, AppRollout, Service, Task, Node, NodeVolumes, VolumeClaim
+    *_OF_STARTS,
+    AppRollout,
+    Service,
+    Task,
+    Node,
+    NodeRestart,
+    NodeVolumes,
+    VolumeClaim,
+    ReplicatedVolume,
 )
 def first_start(event: Event, view: View) -> Iterable[str]:
     """Wake an app that has first starts or may get some, when something in it changes."""
     match event.object:
         case Service(spec=spec) | Task(service_spec=spec):
             app = app_of(spec.labels)
-            has_record = view.keyed(FirstStarts, app) or view.keyed(AppRestore, app)
+            has_record = any(view.keyed(kind, app) for kind in _OF_STARTS)
             claims = view.all_keyed(VolumeClaim, spec.name) if app else ()
             return (app,) if has_record else _apps_that_lack(view, claims)
-        case Node():
-            return [record.id.partition("/")[2] for record in view.all_keyed(FirstStarts)]
+        case Node() | NodeRestart():
+            return [*_apps_with(view, FirstStarts), *_apps_with(view, Migrations)]
         case NodeVolumes():
-            return _apps_that_lack(view, view.all_keyed(VolumeClaim))
+            lacking = _apps_that_lack(view, view.all_keyed(VolumeClaim))
+            return [*lacking, *_apps_with(view, Migrations)]
+        case ReplicatedVolume():
+            return _apps_with(view, Migrations)
         case VolumeClaim() as claim:
             return _apps_that_lack(view, [claim])
         case record:
             return (record.id.partition("/")[2],)
+
+
+def _apps_with(view: View, kind: type[KeyedObject]) -> list[str]:
+    return [record.id.partition("/")[2] for record in view.all_keyed(kind)]
 
 
 def _apps_that_lack(view: View, claims: Iterable[VolumeClaim]) -> list[str]:

@@ -1,10 +1,12 @@
-"""Keeps each app's `FirstStarts`: a service stays in it until its tasks have been ready. Pure.
+"""Keeps each app's `FirstStarts` and `Migrations`. Pure.
 
-Keyed by app. A rollout's services are entered with its plan. Those of an app whose data was
-restored or removed are entered here.
+Keyed by app. A service stays in `FirstStarts` until its tasks have been ready. A rollout's
+services are entered with its plan. Those of an app whose data was restored or removed are
+entered here.
 """
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -18,11 +20,16 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete, edit
+from manager.state.lifecycle.first_starts import (
+    finished_migrations,
+    migrations_of,
+    new_migrations,
+)
 from manager.state.lifecycle.service_data import has_data
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
-from shoal.model.apps.first_starts import FirstStart, FirstStarts
+from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration, Migrations
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.capabilities import Capability
@@ -38,6 +45,8 @@ from shoal.model.volumes.local_volumes import is_named_by_node
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 Starts = Mapping[str, FirstStart]
+_MOST_OF_SERVICE, _MOST_OF_APP = 10, 200
+"""Limits for `Migrations`. A few starts of a service say as much as all of them."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -49,7 +58,14 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if not (is_temporary(spec.labels) or job_schedule(spec)):
             images = {image_content(spec), *starts.get(spec.name, FirstStart()).images}
             starts[spec.name] = FirstStart(has_new_data=True, images=tuple(sorted(images)))
-    changes = _storing(view, key, starts, now)
+    for entry in finished_migrations(view, key):
+        if (start := starts.get(entry.service)) is not None:
+            finished = {**start.finished, entry.place: entry.image}
+            starts[entry.service] = replace(start, finished=finished)
+    changes = (
+        *_storing(view, key, starts, now),
+        *_recording(view, key, _begun(view, key), now),
+    )
     groups = (Group(changes, f"first starts of {key}"),) if changes else ()
     return Decision(groups=groups, wake_at=wake_at)
 
@@ -72,6 +88,41 @@ def _storing(view: View, app: str, starts: Starts, now: datetime) -> tuple[Chang
     if not starts:
         return delete(view, FirstStarts, app)
     return edit(view, FirstStarts, app, now, services=starts)
+
+
+def _begun(view: View, app: str) -> list[Migration]:
+    """Return the app's migrations: of a service's interrupted ones, the first and the last."""
+    entries = migrations_of(view, app)
+    if not view.services_of_app(app):  # a new app of this name gets no anonymous volume back
+        entries = [e for e in entries if e.is_reported or any("/" in name for name in e.data)]
+    interrupted = [entry for entry in entries if entry.is_interrupted]
+    first = {entry.service: entry for entry in reversed(interrupted)}
+    last = {entry.service: entry for entry in interrupted}
+    kept, running = [], Counter[str]()
+    for entry in (*entries, *new_migrations(view, app)):
+        if not entry.is_interrupted:
+            running[entry.service] += 1
+            kept += [entry] if running[entry.service] <= _MOST_OF_SERVICE else []
+        elif entry in (first[entry.service], last[entry.service]):
+            kept.append(entry)
+    return kept[-_MOST_OF_APP:]
+
+
+def accepting(
+    view: View, app: str, services: Collection[str], now: datetime
+) -> tuple[Change, ...]:
+    """Return the change that forgets the interrupted starts of these services."""
+    entries = migrations_of(view, app)
+    kept = [e for e in entries if not (e.is_interrupted and e.service in services)]
+    return _recording(view, app, kept, now)
+
+
+def _recording(
+    view: View, app: str, begun: Sequence[Migration], now: datetime
+) -> tuple[Change, ...]:
+    if not begun:
+        return delete(view, Migrations, app)
+    return edit(view, Migrations, app, now, begun=tuple(begun))
 
 
 def _has_other_data(view: View, app: str) -> bool:

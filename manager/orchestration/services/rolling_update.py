@@ -54,6 +54,7 @@ from manager.orchestration.updates.rollback_target import (
     has_working_tasks,
     is_on_trial,
 )
+from manager.state.lifecycle.first_starts import forbids_rollback
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, is_stopped
@@ -410,6 +411,10 @@ class _Step:
             return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
         previous = fallback_spec(self._make.view, self._service)
         if self._rule.failure_action is FailureAction.ROLLBACK and previous is not None:
+            if forbids_rollback(self._make.view, self._service):
+                detail = f"{task}; it is not rolled back, because the data may be half migrated"
+                message = Why.UPDATE_PAUSED(detail=detail).text
+                return self._with_status(UpdateState.PAUSED, message, self._progress)
             missing = _missing_reference(self._make.view, previous)
             if missing:
                 detail = f"{task}; it cannot be rolled back: {missing} was removed"

@@ -8,7 +8,7 @@ import msgspec
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import SlotKey, awaits_reboot, slot_key_of
 from manager.state.lifecycle.early_exits import lacked_dependency
-from manager.state.lifecycle.first_starts import awaits_slow_owner, is_starting_slowly
+from manager.state.lifecycle.first_starts import awaits_slow_owner, has_no_time_limit
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
 from manager.state.slot_marks import stays_ended
@@ -117,7 +117,7 @@ class SlotMonitor:
     def _may_take_longer(self, task: Task) -> bool:
         return (
             _awaits_health_check(task)
-            or is_starting_slowly(self._view, task)
+            or has_no_time_limit(self._view, task)
             or awaits_slow_owner(self._view, task)
         )
 

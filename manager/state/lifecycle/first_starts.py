@@ -1,25 +1,46 @@
-"""Decides which starting tasks may be importing or migrating data, and must go on. Pure.
+"""Answers "may this be importing or migrating data?" and "was that interrupted?". Pure.
 
 A killed import leaves a database that looks complete, and a rollback starts the old release on
 half-migrated data. So only an exit, or a limit that a user has set, fails such a task.
+
+`FirstStarts` says which tasks may do so. `Migrations` says which may have begun, and outlives
+them. `migrations_of` brings that record up to date for every reader, and the control loop
+stores the result (`manager.orchestration.services.first_start_records`).
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
 
 from manager.state.lifecycle.app_facts import AppFacts
-from manager.state.lifecycle.service_data import app_has_data, has_data
-from manager.state.view import View
-from shoal.model.apps.first_starts import FirstStarts
+from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.lifecycle.service_data import app_has_data, data_names, has_data
+from manager.state.serving import is_on_down_node, is_up
+from manager.state.start_failures import start_error
+from manager.state.view import View, is_lost
+from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration, Migrations
 from shoal.model.apps.versions import app_of
-from shoal.model.canary.records import CANDIDATE_OF_LABEL
-from shoal.model.defaults import image_content
-from shoal.model.objects import Task
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary
+from shoal.model.defaults import image_content, is_job, update_rule
+from shoal.model.ids import NodeID
+from shoal.model.objects import Service, Task
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
+from shoal.model.volumes.local_volumes import may_be_same
+from shoal.model.volumes.locations import NodeVolumes
 
 _NOT_READY = (Why.SLOW_START, *CLOSED_PORTS)
+_KILLED = (137, 143)
+"""The exit codes after SIGKILL and SIGTERM, as from the kernel or `docker stop`."""
+
+
+# -- which tasks may be migrating ----
 
 
 def may_start_slowly(view: View, task: Task, app: AppFacts | None = None) -> bool:
@@ -28,18 +49,20 @@ def may_start_slowly(view: View, task: Task, app: AppFacts | None = None) -> boo
     A new image counts if any service of the app has data: a web server migrates its database.
     """
     spec = task.service_spec
-    name = app_of(spec.labels)
-    record = view.keyed(FirstStarts, name)
-    if record is None or (start := record.services.get(started_service(spec))) is None:
-        return False
-    if start.nodes and task.node_id not in start.nodes:
+    start = _first_start(view, spec)
+    if start is None or (start.nodes and task.node_id not in start.nodes):
         return False
     service = view.service(task.service_id)
     if start.has_new_data and service is not None and has_data(view, service):
         return True
     if image_content(spec) not in start.images:
         return False
-    return app.has_data if app is not None else app_has_data(view, name)
+    return app.has_data if app is not None else app_has_data(view, app_of(spec.labels))
+
+
+def _first_start(view: View, spec: ServiceSpec) -> FirstStart | None:
+    record = view.keyed(FirstStarts, app_of(spec.labels))
+    return record.services.get(started_service(spec)) if record is not None else None
 
 
 def started_service(spec: ServiceSpec) -> str:
@@ -49,11 +72,13 @@ def started_service(spec: ServiceSpec) -> str:
 
 def is_starting_slowly(view: View, task: Task) -> bool:
     """Whether such a task's program runs, and only its health check or port is awaited."""
-    status = task.status
-    if not task.wanted or status.state is not TaskState.STARTING:
-        return False
-    is_awaited = not status.err or parse_cause(status.err).kind in _NOT_READY
-    return is_awaited and may_start_slowly(view, task)
+    return task.wanted and _is_awaited(task) and may_start_slowly(view, task)
+
+
+def _is_awaited(task: Task) -> bool:
+    error = task.status.err
+    is_starting = task.status.state is TaskState.STARTING
+    return is_starting and (not error or parse_cause(error).kind in _NOT_READY)
 
 
 def has_slow_start(view: View, names: Iterable[str]) -> bool:
@@ -63,7 +88,245 @@ def has_slow_start(view: View, names: Iterable[str]) -> bool:
     return any(is_starting_slowly(view, task) for task in tasks)
 
 
+def may_be_migrating(view: View, task: Task) -> bool:
+    """Whether ending the task may leave data incomplete. A job has rules of its own."""
+    if not is_starting_slowly(view, task):
+        return False
+    recorded = _stored(view, app_of(task.service_spec.labels))
+    return any(entry.task == task.id for entry in recorded) or _has_work(view, task)
+
+
+def migrating_tasks(view: View, services: Iterable[Service]) -> list[Task]:
+    """Return the tasks of these services and of their canaries that may be migrating."""
+    return [
+        task
+        for service in services
+        if _first_start(view, service.spec) is not None
+        for task in _with_canary(view, service)
+        if may_be_migrating(view, task)
+    ]
+
+
+def _with_canary(view: View, service: Service) -> Iterator[Task]:
+    yield from view.tasks_of_service(service.id)
+    if (canary := view.keyed(Canary, service.id)) is not None:
+        yield from view.tasks_of_service(canary.candidate)
+
+
+def _has_work(view: View, task: Task) -> bool:
+    """Whether no task has been ready with the same image on the same data."""
+    spec = task.service_spec
+    if is_job(spec) or (start := _first_start(view, spec)) is None:
+        return False
+    return start.finished.get(_place(view, task)) != image_content(spec)
+
+
+def _place(view: View, task: Task) -> str:
+    service = view.service(task.service_id)
+    has_own_data = service is not None and has_data(view, service)
+    return str(task.slot or task.node_id) if has_own_data else ""
+
+
+# -- the record of those that may have begun ----
+
+
+def new_migrations(view: View, app: str) -> Iterator[Migration]:
+    """Yield an entry for each task that may have begun, and is not in the record yet."""
+    record, known = view.keyed(FirstStarts, app), {entry.task for entry in _stored(view, app)}
+    for service in filter(None, map(view.service_named, record.services if record else ())):
+        for task in _with_canary(view, service):
+            if task.id in known or task.node_id is None:
+                continue
+            is_unconfirmed = _may_have_started_unseen(view, task)
+            if (is_unconfirmed or is_starting_slowly(view, task)) and _has_work(view, task):
+                entry = _entry(view, service, task, task.node_id)
+                yield replace(entry, is_unconfirmed=is_unconfirmed)
+
+
+def _may_have_started_unseen(view: View, task: Task) -> bool:
+    is_due = task.desired_state is TaskState.RUNNING
+    return (
+        is_due
+        and TaskState.ASSIGNED <= task.status.state < TaskState.STARTING
+        and _is_silent(view, task.node_id)
+        and may_start_slowly(view, task)
+    )
+
+
+def _is_silent(view: View, identity: NodeID | None) -> bool:
+    node = view.node(identity) if identity is not None else None
+    return node is not None and is_lost(node) and not is_restarting(view, node)
+
+
+def _entry(view: View, service: Service, task: Task, node: NodeID) -> Migration:
+    app, name = app_of(service.spec.labels), service.spec.name
+    start = _first_start(view, service.spec) or FirstStart()
+    is_import = start.has_new_data and has_data(view, service)
+    needed = () if is_import else all_dependencies(stored_dependencies(view, app), name)
+    data = data_names(view, (service, *filter(None, map(view.service_named, needed))))
+    return Migration(
+        service=name,
+        service_id=task.service_id,
+        task=task.id,
+        node=node,
+        image=image_content(task.service_spec),
+        place=_place(view, task),
+        began_at=task.created_at,
+        data=tuple(sorted(data or data_names(view, view.services_of_app(app)))),
+        is_import=is_import,
+        restore=_last_restore(view, app)[0],
+    )
+
+
+def _stored(view: View, app: str) -> tuple[Migration, ...]:
+    record = view.keyed(Migrations, app)
+    return record.begun if record is not None else ()
+
+
+def finished_migrations(view: View, app: str) -> list[Migration]:
+    """Return the recorded starts whose tasks have become ready."""
+    return [entry for entry in _stored(view, app) if _is_ready(view.task(entry.task))]
+
+
+def _is_ready(task: Task | None) -> bool:
+    return task is not None and task.status.state is TaskState.RUNNING
+
+
+def migrations_of(view: View, app: str) -> list[Migration]:
+    """Return the recorded starts that go on or were interrupted, as they stand now."""
+    entries = (_with_data(view, app, entry) for entry in _stored(view, app))
+    return list(filter(None, (_with_task(view, entry) for entry in entries if entry)))
+
+
+def _with_task(view: View, entry: Migration) -> Migration | None:
+    """Return None if the task was ready, has exited by itself, or has never started."""
+    task = view.task(entry.task)
+    if _is_ready(task):
+        return None
+    if entry.is_unconfirmed:
+        if task is not None and _has_run(task):
+            entry = replace(entry, is_unconfirmed=False)
+        elif task is None or task.ended or (task.wanted and not _is_silent(view, entry.node)):
+            return None
+    if task is not None and not entry.is_interrupted:
+        if ended_by_itself(task) and not _was_killed(task):
+            return None
+        if task.wanted and not task.ended:
+            return entry if entry.is_unconfirmed or _is_awaited(task) else None
+    is_settled = entry.is_settled or _is_settled(view, entry)
+    return replace(entry, is_interrupted=True, is_settled=is_settled)
+
+
+def _has_run(task: Task) -> bool:
+    container = task.status.container
+    return task.status.state is TaskState.STARTING or bool(container and container.pid)
+
+
+def _was_killed(task: Task) -> bool:
+    container = task.status.container
+    return container is not None and container.exit_code in _KILLED
+
+
+def _is_settled(view: View, entry: Migration) -> bool:
+    """Whether the service's present image runs on that data, or has exited since."""
+    service = view.service(entry.service_id) or view.service_named(entry.service)
+    if service is None:
+        return False
+    image = image_content(service.spec)
+    return any(
+        (is_up(task) and not is_on_down_node(view, task) and _place(view, task) == entry.place)
+        or (
+            task.created_at >= entry.began_at
+            and ended_by_itself(task)
+            and not start_error(task)
+        )
+        for task in view.tasks_of_service(service.id)
+        if image_content(task.service_spec) == image
+    )
+
+
+def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
+    """Return None if the data was restored or removed."""
+    run, restored = _last_restore(view, app)
+    if run != entry.restore and _overlap(restored, entry.data):
+        return None
+    reports = [known.report for known in view.all_keyed(NodeVolumes)]
+    names = [volume.name for volume in view.all_keyed(ReplicatedVolume)]
+    names += (name for report in reports for name in (*report.local, *report.other))
+    if _overlap(names, entry.data):
+        return replace(entry, is_reported=True)
+    is_gone = entry.is_reported and all(
+        not name.startswith("/") and all(report.lacks(name) for report in reports)
+        for name in entry.data
+    )
+    return None if is_gone else entry
+
+
+def _last_restore(view: View, app: str) -> tuple[str, list[str]]:
+    """Return the app's last restore and the volumes that it has replaced, if there are any."""
+    if (restore := view.keyed(AppRestore, app)) is None:
+        return "", []
+    volumes = [volume.volume for volume in restore.volumes if volume.is_done]
+    return restore.run if volumes else "", volumes
+
+
+def _overlap(names: Iterable[str], data: Iterable[str]) -> bool:
+    wanted = list(data)
+    return any(may_be_same(name, other) for name in names for other in wanted)
+
+
+def _on_present_data(view: View, app: str) -> list[Migration]:
+    """Leave out those whose data the app does not mount. A rollback may mount it again."""
+    entries = migrations_of(view, app)
+    mounted = data_names(view, view.services_of_app(app)) if entries else set()
+    return [entry for entry in entries if not mounted.isdisjoint(entry.data)]
+
+
+# -- what follows from the record ----
+
+
+def interruptions(view: View, app: str) -> list[Migration]:
+    """Return each service's first start that was interrupted, or whose node is silent."""
+    found: dict[str, Migration] = {}
+    for entry in _on_present_data(view, app):
+        if not entry.is_unconfirmed and (entry.is_interrupted or _is_silent(view, entry.node)):
+            found.setdefault(entry.service, entry)
+    return list(found.values())
+
+
+def open_migrations(view: View, spec: ServiceSpec) -> list[Migration]:
+    """Return a service's starts after which it has been neither ready nor seen to exit."""
+    name = started_service(spec)
+    return [
+        entry
+        for entry in _on_present_data(view, app_of(spec.labels))
+        if entry.service == name and not (entry.is_settled or _is_settled(view, entry))
+    ]
+
+
+def forbids_rollback(view: View, service: Service) -> bool:
+    """Whether the data may be half migrated, and no deadline of a user allows a rollback."""
+    return bool(open_migrations(view, service.spec)) and not update_rule(service.spec).strict
+
+
+def resumed_migration(view: View, task: Task) -> Migration | None:
+    """Return the start that a task without a node is to continue. It waits for a node."""
+    if not task.wanted or task.status.state >= TaskState.ASSIGNED:
+        return None
+    image = image_content(task.service_spec)
+    entries = reversed(open_migrations(view, task.service_spec))
+    return next((entry for entry in entries if entry.image == image), None)
+
+
+def has_no_time_limit(view: View, task: Task) -> bool:
+    """Whether a task starts slowly, or waits to continue such a start."""
+    return is_starting_slowly(view, task) or resumed_migration(view, task) is not None
+
+
 def awaits_slow_owner(view: View, task: Task) -> bool:
-    """Whether a sidecar's task waits for an owner that is starting slowly."""
-    awaits_owner = parse_cause(task.status.err).kind is Why.WAITS_FOR_OWNER
-    return awaits_owner and has_slow_start(view, owner_names(task.service_spec))
+    """Whether a sidecar's task waits for an owner that has no time limit."""
+    if parse_cause(task.status.err).kind is not Why.WAITS_FOR_OWNER:
+        return False
+    owners = filter(None, map(view.service_named, owner_names(task.service_spec)))
+    tasks = (other for owner in owners for other in view.tasks_of_service(owner.id))
+    return any(has_no_time_limit(view, other) for other in tasks)

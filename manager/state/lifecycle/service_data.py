@@ -1,5 +1,7 @@
 """Tells whether a service has data that outlives its tasks, or awaits a restore. Pure."""
 
+from collections.abc import Iterable
+
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.restore_checks import RestoreCheck
@@ -20,3 +22,13 @@ def ran_before_restore(view: View, service: Service) -> bool:
     """Whether the service ran before a restore that has not succeeded, so it must run again."""
     check = view.keyed(RestoreCheck, app_of(service.spec.labels))
     return check is not None and service.spec.name in check.servers
+
+
+def data_names(view: View, services: Iterable[Service]) -> set[str]:
+    """Return the volumes and host paths in which these services have data."""
+    names: set[str] = set()
+    for service in services:
+        names.update(storage.source for storage in data_mounts(service.spec).values())
+        if (adopted := adopted_volumes(view, service)) is not None:
+            names.update(adopted.names.values())
+    return names

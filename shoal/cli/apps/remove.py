@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import shlex
+import sys
 from collections.abc import Iterator
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -51,12 +52,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     app = await _app_to_remove(client, arguments)
     query = {"volumes": "1"} if arguments.volumes else {}
-    if arguments.volumes or not arguments.yes:
-        plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
-        if arguments.volumes and set(plan.kept_volumes) - plan.volume_notes.keys():
-            raise FailedPrecondition(f"--volumes needs Shoal 0.3: upgrade {client.url}")
-        if not arguments.yes:
-            await _ask(app, plan)
+    plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
+    if arguments.volumes and set(plan.kept_volumes) - plan.volume_notes.keys():
+        raise FailedPrecondition(f"--volumes needs Shoal 0.3: upgrade {client.url}")
+    for warning in plan.warnings:
+        print(printable(f"warning: {warning}"), file=sys.stderr, flush=True)
+    if not arguments.yes:
+        await _ask(app, plan)
     async with alongside(_explain(client, app)):
         removal = await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
     print(f"Removed app {app}:")

@@ -53,6 +53,7 @@ shoal app ls
 shoal app stop
 shoal app start shop
 shoal app restart shop/web
+shoal app accept-data shop/db
 shoal app rm shop
 shoal app rm shop --review pr-42
 shoal rm

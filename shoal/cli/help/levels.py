@@ -9,7 +9,7 @@ RARE = frozenset(
         *("sandbox", "completion", "dial-stdio"),
         *("access ca", "access oidc"),
         "alerts set",
-        *("app ls", "app rm", "app test-restore"),
+        *("app ls", "app rm", "app test-restore", "app accept-data"),
         *("backup create", "backup verify"),
         *("cluster take-over", "cluster join-port", "cluster log-driver"),
         *("dns disconnect", "dns pause", "dns resume"),

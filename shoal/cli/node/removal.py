@@ -14,7 +14,7 @@ from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
-from shoal.cli.confirmation import add_yes_argument, confirm_warnings
+from shoal.cli.confirmation import add_yes_argument, confirm_warnings, has_terminal
 from shoal.cli.node.availability import set_availability
 from shoal.cli.node.drain_wait import Task, stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
@@ -23,6 +23,7 @@ from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryIt
 from shoal.model.api.missing_answers import missing_answer
 from shoal.model.api.replicated_volumes import CopyState
 from shoal.model.api.routes import docker_routes, shoal_routes
+from shoal.model.apps.risks import RiskKind
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.mesh import MeshPeer
 from shoal.model.states import Availability
@@ -52,8 +53,11 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
         cluster_id = (await swarm_state(cluster)).cluster.key
-        losses = await _losses(cluster, nodes)
-        await confirm_warnings(losses, "remove", is_confirmed=arguments.yes)
+        losses, migrations = await _losses(cluster, nodes), await _migrations(cluster, nodes)
+        if losses or has_terminal():
+            await confirm_warnings([*migrations, *losses], "remove", is_confirmed=arguments.yes)
+        else:  # as in a drain, these alone do not stop a script
+            await confirm_warnings(migrations, "remove", is_confirmed=True)
         for node in nodes:  # first, because the cluster may refuse it
             if node.is_manager or not node.has_its_role:
                 print(f"Demoting {node.name}.", flush=True)
@@ -78,6 +82,17 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     return losses
 
 
+async def _migrations(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+    """Return the warnings about tasks on these nodes that may be migrating data."""
+    risks = [risk for node in nodes for risk in (await _forecast(cluster, node)).risks]
+    return sorted({risk.message for risk in risks if risk.kind == RiskKind.MIGRATION_ENDED})
+
+
+async def _forecast(cluster: Client, node: Node) -> HostForecast:
+    path = shoal_routes.NODE_FORECAST.path(id=node.id)
+    return await cluster.get(path, HostForecast, query={"event": "drain"})
+
+
 async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     """Return the volumes that are on these nodes, and the services that need them."""
     path = shoal_routes.INVENTORY.path(kind="volumes")
@@ -99,14 +114,17 @@ async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
                 f"{node.name} did not list its volumes. If it has any, the cluster loses their"
                 " data"
             )
-        path = shoal_routes.NODE_FORECAST.path(id=node.id)
-        forecast = await cluster.get(path, HostForecast, query={"event": "drain"})
+        forecast = await _forecast(cluster, node)
         stuck = {s.name: s for s in forecast.services if s.unplaced and node.is_ready}
         losses += (
             f"service {name}: {counted(service.unplaced, 'task')} cannot move: {service.reason}"
             for name, service in stuck.items()
         )
-        losses += (risk.message for risk in forecast.risks if risk.service not in stuck)
+        losses += (
+            risk.message
+            for risk in forecast.risks
+            if risk.service not in stuck and risk.kind != RiskKind.MIGRATION_ENDED
+        )
     return losses
 
 

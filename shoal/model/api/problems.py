@@ -73,7 +73,8 @@ class ProblemKind(StrEnum):
     """
     TASK_FAILED = "task-failed"
     """A task exited, and none runs in its place; or the last run of a [cron
-    job](docs/reference/services.md#cron-schedules) failed.
+    job](docs/reference/services.md#cron-schedules) failed. As a warning: a [first start was
+    interrupted](docs/reference/services.md#interrupted-first-starts).
     """
     ROLLOUT_STUCK = "rollout-stuck"
     """A rollout is paused, or its task does not run and reports no error."""
@@ -136,6 +137,8 @@ PARTLY_UPDATED = "partly-updated/"
 """With an app's name, the ID of the problem that its services have different releases."""
 KEPT_NETWORKS = "kept-networks/"
 """With a service's name, the ID of the problem that it still has a dropped network or alias."""
+INTERRUPTED = "interrupted-start/"
+"""With a service's name, the ID of the problem that its import or migration was cut off."""
 SHUTDOWN = "shutdown/"
 """With a node's ID, the ID of the notice that it is shutting down or rebooting."""
 ON_ONE_NODE = "one-node/"

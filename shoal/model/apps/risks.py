@@ -41,6 +41,7 @@ class RiskKind(StrEnum):
     VARIABLE_REVEALED = "variable-revealed"
     JOB_STOPPED = "job-stopped"
     DRAIN = "drain"
+    MIGRATION_ENDED = "migration-ended"
 
 
 class RiskyChange(FullJSON, frozen=True, kw_only=True):

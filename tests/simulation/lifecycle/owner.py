@@ -189,6 +189,8 @@ class Owner:
         async with self._terminal(verb, node, afterwards=afterwards) as terminal:
             if verb == "drain":
                 forecast = await terminal.fetch("GET", f"{path}/forecast?event=drain")
+                for risk in forecast.get("Risks") or ():
+                    terminal.show(f"warning: {risk['Message']}")
                 for notice in forecast.get("Notices") or ():
                     terminal.show(notice)
             await terminal.fetch("POST", f"{path}/availability", {"Availability": availability})

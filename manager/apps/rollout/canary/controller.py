@@ -41,6 +41,7 @@ from manager.orchestration.canary_analysis.verdicts import (
 from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.canary_ends import in_phase
+from manager.state.lifecycle.first_starts import open_migrations
 from manager.state.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
@@ -149,7 +150,7 @@ class _CanaryRun:
 
     def _task_without_room(self, canary: Canary, candidate: Service) -> Task | None:
         """Return a task that waits for room, if the update should go on without a candidate."""
-        if not canary.gives_way:
+        if not canary.gives_way or open_migrations(self._view, candidate.spec):
             return None
         updating = [s for s in self._view.services_of_app(canary.app) if s.update is not None]
         starting = [candidate] if canary.phase is CanaryPhase.STARTING else []

@@ -13,6 +13,7 @@ from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.app_rollbacks import is_restoring
 from manager.state.lifecycle.failed_jobs import repeat_notice, tasks_to_give_up
+from manager.state.lifecycle.first_starts import forbids_rollback
 from manager.state.lifecycle.role_table import command_for
 from manager.state.serving import count_tasks
 from manager.state.view import View
@@ -93,4 +94,5 @@ def _outcome(view: View, step: ServiceStep, timers: StepTimers, *, is_written: b
     if is_restoring(view, service):
         return f"{name} continues its update as soon as this version starts: {stands}"
     paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
-    return f"{name} was not rolled back{paused}: {stands}"
+    why = ", because the data may be half migrated" if forbids_rollback(view, service) else ""
+    return f"{name} was not rolled back{why}{paused}: {stands}"

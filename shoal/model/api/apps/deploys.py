@@ -286,6 +286,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
             the leader has not finished, as when a node is down.
         is_review: it is a review app, whose volumes always go with it.
         kept_reviews: the app's review apps, which stay.
+        warnings: about tasks that may be importing or migrating data.
     """
 
     services: tuple[str, ...] = ()
@@ -301,6 +302,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     is_incomplete: bool = False
     is_review: bool = False
     kept_reviews: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class RemovalWait(SwarmJSON, frozen=True, kw_only=True):

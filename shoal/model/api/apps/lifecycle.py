@@ -7,6 +7,7 @@
     POST /shoal/v1/apps/APP/runs           RunRequest -> lines of RunEvent
     POST /shoal/v1/apps/APP/runs/ID/start  starts a run whose client has attached
     POST /shoal/v1/apps/APP/copies         CopyRequest -> lines of RunEvent
+    POST /shoal/v1/apps/APP/accept-data    AcceptedData -> AcceptedData
 
 The first four end with a verdict, and continue if the client disconnects. A stopped service has
 the state `stopped`, or `stopping` while a task still runs.
@@ -28,6 +29,15 @@ class LifecycleRequest(FullJSON, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
     timeout: int = 0
     confirmed: tuple[str, ...] | None = None
+
+
+class AcceptedData(FullJSON, frozen=True, kw_only=True):
+    """The services whose data is accepted after an interrupted first start.
+
+    A request without any means all. The response names those whose warning has ended.
+    """
+
+    services: tuple[str, ...] = ()
 
 
 class ScaleRequest(FullJSON, frozen=True, kw_only=True):

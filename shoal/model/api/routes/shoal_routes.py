@@ -59,6 +59,10 @@ APP_RESTART = Route("POST", "/shoal/v1/apps/{app}/restart", DEPLOYER, feature="l
 """Restart services."""
 APP_SCALE = Route("POST", "/shoal/v1/apps/{app}/scale", DEPLOYER, feature="lifecycle")
 """Scale services."""
+APP_ACCEPT_DATA = Route(
+    "POST", "/shoal/v1/apps/{app}/accept-data", DEPLOYER, feature="lifecycle"
+)
+"""End the warnings about interrupted first starts."""
 APP_RUN = Route("POST", "/shoal/v1/apps/{app}/runs", DEPLOYER, stream=True, feature="lifecycle")
 """Create a one-off task."""
 APP_RUN_START = Route(
