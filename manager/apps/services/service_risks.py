@@ -2,18 +2,18 @@
 
 from collections.abc import Iterable
 
+from manager.orchestration.services.replicated_mode import removed_by_scaling
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.lifecycle.first_starts import (
     may_be_migrating,
     migrating_tasks,
     started_service,
 )
-from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk, update_risks
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas
-from shoal.model.defaults import is_global
+from shoal.model.defaults import is_global, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 
@@ -33,18 +33,13 @@ def service_risks(view: View, service: Service, spec: ServiceSpec) -> list[Risky
 
 
 def _ended_by(view: View, service: Service, spec: ServiceSpec) -> list[Task]:
-    """Return the migrating tasks that an update ends. Scaling down takes their slots last."""
+    """Return the tasks that an update ends, if the service may be migrating data."""
     tasks = migrating_tasks(view, [service])
-    own = [task for task in tasks if task.service_id == service.id]
+    if not tasks or mode_of(spec) is not mode_of(service.spec):
+        return tasks
     if not compare_specs(service.spec, spec)[0]:
         return tasks
-    if not own or is_global(spec) is not is_global(service.spec):
-        return own
-    if is_global(spec):
-        return []
-    if shares_namespaces(view, spec):
-        return [task for task in own if task.slot > most_replicas(spec)]
-    return own[most_replicas(spec) :]
+    return [] if is_global(spec) else removed_by_scaling(view, service, most_replicas(spec))
 
 
 def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:

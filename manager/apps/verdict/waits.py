@@ -7,7 +7,11 @@ from typing import NamedTuple
 
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.lifecycle.first_starts import is_starting_slowly, resumed_migration
+from manager.state.lifecycle.first_starts import (
+    awaited_migration,
+    is_starting_slowly,
+    resumed_migration,
+)
 from manager.state.lifecycle.job_runs import awaited_run, is_run
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.waiting_replicas import awaited_silent_node
@@ -60,6 +64,8 @@ def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
         return Wait(advice=_advice_on_migration(view, task, migration))
     if task.status.err:
         return Wait(advice=_advice_on_port(view, task, limit))
+    if (first := awaited_migration(view, task)) is not None and first.wanted:
+        return Wait(f"waiting until task {first.name} is ready, as it may be migrating data")
     old = view.task(task.replaces) if task.replaces is not None else None
     if task.status.state < TaskState.STARTING and old and not unreachable(view, old):
         return wait_for_stop(view, filter(stopping, [old]))

@@ -123,6 +123,23 @@ def first_start(event: Event, view: View) -> Iterable[str]:
             return (record.id.partition("/")[2],)
 
 
+@on_change_of(FirstStarts, Service, Task, Node, NodeRestart)
+def migration_turn(event: Event, view: View) -> Iterable[str]:
+    """Wake the services, and canaries, whose held tasks may wait for another's migration."""
+    match event.object:
+        case Task() as task if not task.ended:
+            return ()
+        case Service(spec=spec) | Task(service_spec=spec):
+            apps = [app] if view.keyed(FirstStarts, app := app_of(spec.labels)) else []
+        case Node() | NodeRestart():
+            apps = _apps_with(view, Migrations)
+        case record:
+            apps = [record.id.partition("/")[2]]
+    services = [service.id for app in apps for service in view.services_of_app(app)]
+    canaries = filter(None, (view.keyed(Canary, service) for service in services))
+    return [*services, *(canary.candidate for canary in canaries)]
+
+
 def _apps_with(view: View, kind: type[KeyedObject]) -> list[str]:
     return [record.id.partition("/")[2] for record in view.all_keyed(kind)]
 

@@ -221,7 +221,7 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "start",
-        service_rules.held_tasks,
+        service_rules.held_tasks | lifecycle_rules.migration_turn,
         service_rules.all_services,
         transitions.start_held_tasks,
         UPDATE_MESSAGE,

@@ -16,6 +16,7 @@ from manager.orchestration.slots.transitions import advance, fill, remove
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
+from manager.state.lifecycle.first_starts import may_be_migrating
 from manager.state.replicas import effective_replicas, is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import shares_namespaces
@@ -23,7 +24,7 @@ from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 
 ASLEEP = "its service is asleep"
 
@@ -48,16 +49,8 @@ def decide(
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
     if is_asleep(view, service):
         return Decision(groups=tuple(stop_slots(make, ASLEEP)))
-    occupied = {
-        slot_key: tasks
-        for slot_key, tasks in tasks_by_slot.items()
-        if any(task.wanted for task in tasks) or is_finished(view, tasks)
-    }
-    replicas = effective_replicas(view, service)
-    if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots
-        removed = dict.fromkeys(list(occupied)[replicas:])
-    else:
-        removed = slots_to_remove(view, occupied, len(occupied) - replicas)
+    occupied, replicas = _occupied(view, tasks_by_slot), effective_replicas(view, service)
+    removed = _surplus(view, service, occupied, replicas)
     groups: list[Group] = []
     turns = Turns(make)
     for slot_key, tasks in occupied.items():
@@ -71,6 +64,28 @@ def decide(
     ]
     groups.extend(_remove_slots(make, tasks_by_slot, (*removed, *free)))
     return Decision(groups=tuple(groups), wake_at=make.wake_at)
+
+
+def _occupied(view: View, tasks_by_slot: TasksBySlot) -> TasksBySlot:
+    return {
+        slot_key: tasks
+        for slot_key, tasks in tasks_by_slot.items()
+        if any(task.wanted for task in tasks) or is_finished(view, tasks)
+    }
+
+
+def _surplus(
+    view: View, service: Service, occupied: TasksBySlot, replicas: int
+) -> dict[SlotKey, None]:
+    if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots
+        return dict.fromkeys(list(occupied)[replicas:])
+    return slots_to_remove(view, occupied, len(occupied) - replicas)
+
+
+def removed_by_scaling(view: View, service: Service, replicas: int) -> list[Task]:
+    """Return the tasks that would be removed if the service had so many replicas."""
+    occupied = _occupied(view, by_slot(view.tasks_of_service(service.id)))
+    return [t for key in _surplus(view, service, occupied, replicas) for t in occupied[key]]
 
 
 def _fill(
@@ -101,19 +116,23 @@ def _remove_slots(
 
 
 def slots_to_remove(view: View, occupied: TasksBySlot, count: int) -> dict[SlotKey, None]:
-    """Return the slots to remove: those not running first, then those on the fullest nodes."""
+    """Return the slots to remove: those not running first, then those on the fullest nodes.
+
+    In both groups, a slot whose task may be migrating data comes last.
+    """
     if count <= 0:
         return {}
     running_on_node: dict[NodeID, int] = {}
-    ranked: list[tuple[bool, int, int, SlotKey]] = []
+    ranked: list[tuple[bool, bool, int, int, SlotKey]] = []
     for slot_key, tasks in occupied.items():
         node = _running_node(view, tasks)
         if node is not None:
             running_on_node[node] = running_on_node.get(node, 0) + 1
         nth = running_on_node[node] if node is not None else 0
-        ranked.append((node is not None, -nth, -slot_key[0], slot_key))
+        migrates = any(may_be_migrating(view, task) for task in tasks)
+        ranked.append((node is not None, migrates, -nth, -slot_key[0], slot_key))
     ranked.sort()
-    return {entry[3]: None for entry in ranked[:count]}
+    return {entry[-1]: None for entry in ranked[:count]}
 
 
 def _running_node(view: View, tasks: Sequence[Task]) -> NodeID | None:

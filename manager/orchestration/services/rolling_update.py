@@ -54,7 +54,7 @@ from manager.orchestration.updates.rollback_target import (
     has_working_tasks,
     is_on_trial,
 )
-from manager.state.lifecycle.first_starts import forbids_rollback
+from manager.state.lifecycle.first_starts import forbids_rollback, may_be_migrating
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, is_stopped
@@ -335,7 +335,11 @@ class _Step:
         view, app = self._make.view, app_of(self._service.spec.labels)
         ranked = sorted(
             self._outdated_slots.items(),
-            key=lambda entry: (_has_running_task(view, entry[1]), entry[0]),
+            key=lambda entry: (
+                not any(may_be_migrating(view, task) for task in entry[1]),
+                _has_running_task(view, entry[1]),
+                entry[0],
+            ),
         )
         if self._waiting.risks_majority and is_deployed_app(view, app):
             ranked = [entry for entry in ranked if not _has_running_task(view, entry[1])]

@@ -8,7 +8,11 @@ import msgspec
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import SlotKey, awaits_reboot, slot_key_of
 from manager.state.lifecycle.early_exits import lacked_dependency
-from manager.state.lifecycle.first_starts import awaits_slow_owner, has_no_time_limit
+from manager.state.lifecycle.first_starts import (
+    awaits_slow_owner,
+    has_no_time_limit,
+    may_start_slowly,
+)
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
 from manager.state.slot_marks import stays_ended
@@ -118,6 +122,7 @@ class SlotMonitor:
         return (
             _awaits_health_check(task)
             or has_no_time_limit(self._view, task)
+            or _is_held_for_migration(self._view, task)
             or awaits_slow_owner(self._view, task)
         )
 
@@ -161,6 +166,8 @@ def deadline_of(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
         return slot.begun_at + rule.deadline + view.stalled_since(slot.begun_at)
     before = view.task(task.replaces) if task.replaces is not None else None
     since = max(slot.begun_at, _last_progress_at(task))
+    if task.status.state >= TaskState.ASSIGNED and may_start_slowly(view, task):
+        since = max(since, task.updated_at)  # it may have waited for its node or its turn
     to_stop = stop_time(view, (before or task).service_spec)
     return since + rule.deadline + to_stop + view.stalled_since(since)
 
@@ -168,6 +175,12 @@ def deadline_of(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
 def _last_progress_at(task: Task) -> datetime:
     """Return the time of the agent's last progress report (each minute of a pull)."""
     return task.status.timestamp if task.status.state >= TaskState.PREPARING else EPOCH
+
+
+def _is_held_for_migration(view: View, task: Task) -> bool:
+    """Whether the task only waits for its turn, which comes after this decision."""
+    is_idle = task.status.state in (TaskState.ASSIGNED, TaskState.READY)
+    return is_idle and task.desired_state is TaskState.READY and may_start_slowly(view, task)
 
 
 def _awaits_health_check(task: Task) -> bool:

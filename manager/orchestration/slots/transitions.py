@@ -40,6 +40,9 @@ Three things delay a transition. In an app, a drain, a stop-first move for a shu
 rest of an update on an activated node wait for a turn (`turns`). `holds` lists the slots that
 get no new task for now. And an app's unhealthy task is only stopped, by its agent, if a
 successor can start (`restarts.unhealthy_members`).
+
+While an update's new task may be migrating data, the service's other new tasks are held until
+it is ready. The successor of a crashed or lost old task then has the old spec.
 """
 
 from collections.abc import Iterable, Sequence
@@ -75,6 +78,7 @@ from manager.orchestration.tasks.slots import (
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
+from manager.state.lifecycle.first_starts import awaited_migration
 from manager.state.lifecycle.job_runs import awaited_run
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
@@ -365,7 +369,9 @@ def _restart(make: TaskMaker, slot: Slot) -> Group:
         if has_rebooted or ended_with_owner(last) or _is_on_drained_node(view, last):
             delay = _AT_ONCE
         before = make.task_to_wait_for(last)
-        changes += (successor(make, before, Order.STOP_FIRST, _restart_reason(last), delay),)
+        changes += (
+            successor(make.after(last), before, Order.STOP_FIRST, _restart_reason(last), delay),
+        )
     elif not is_finished(view, slot.tasks):
         # As the slot's last tasks, the successors that it has outlived would cause a restart.
         later = (task for task in slot.tasks if creation_order(task) > creation_order(last))
@@ -451,7 +457,7 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     changes: tuple[Change, ...] = _stop_with_reason(make, stopped, Why.ENDED().text)
     if order is Order.STOP_FIRST:
         if old.slot:
-            changes += (successor(make, make.task_to_wait_for(old), order, reason),)
+            changes += (successor(make.after(old), make.task_to_wait_for(old), order, reason),)
         return Group(changes, why)
     # After a failed successor the restart policy applies, or they would follow without a pause.
     failed = [
@@ -508,8 +514,10 @@ def _replace_lost(make: TaskMaker, lost: Task, rest: Slot) -> Group:
     cancelled = (*rest.living, *rest.ended)
     changes: tuple[Change, ...] = stop(cancelled, "its update was cancelled", make.now)
     if not is_finished(view, tried):
+        is_first_try = all(task.created_at < since for task in rest.tasks)
+        maker = make.after(lost) if is_first_try else make
         changes += (
-            successor(make, lost, Order.START_FIRST, f"replaces task {lost.id}: {why}"),
+            successor(maker, lost, Order.START_FIRST, f"replaces task {lost.id}: {why}"),
         )
     return Group(changes, why)
 
@@ -540,6 +548,8 @@ def start_held_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Deci
 
 def _held_step(make: TaskMaker, task: Task, turns: Turns) -> Group | None:
     view = make.view
+    if not task.ended and awaited_migration(view, task) is not None:
+        return None
     if not task.ended and (old := kept_predecessor(view, task)) is not None:
         if not (
             _is_prepared(make, old, task) and make.has_passed(end_of_delay(task, make.now))

@@ -7,6 +7,7 @@ import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, stopping, unreachable
+from manager.state.lifecycle.first_starts import keeps_old_release, starts_in_turn
 from manager.state.lifecycle.job_runs import awaited_run
 from manager.state.view import View
 from shoal.model.changes import Create
@@ -42,6 +43,15 @@ class TaskMaker(msgspec.Struct, frozen=True):
     def is_outdated(self, task: Task) -> bool:
         """Whether the task must be replaced because the service's spec changed."""
         return OutdatedTasks(self.view, self.service, self.compared).includes(task)
+
+    def after(self, task: Task) -> "TaskMaker":
+        """Return the maker of a crashed or lost task's successor, which may keep its spec."""
+        if not keeps_old_release(self.view, self.service, task):
+            return self
+        old = msgspec.structs.replace(
+            self.service, spec=task.service_spec, spec_version=task.spec_version
+        )
+        return TaskMaker(self.view, old, self.now, self.ids)
 
     def create(
         self,
@@ -83,7 +93,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
             reason=reason,
             log_driver=self._default_log_driver(),
         )
-        if awaited_run(self.view, task) is not None:
+        if awaited_run(self.view, task) is not None or starts_in_turn(self.view, task):
             task = msgspec.structs.replace(task, desired_state=TaskState.READY)
         return Create(task)
 

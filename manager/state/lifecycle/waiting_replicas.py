@@ -15,7 +15,7 @@ from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.state.serving import gets_requests, is_down, is_on_down_node
 from manager.state.view import View, creation_order, is_shutting_down
-from shoal.model.apps.members.label import NO_GROUP, declared_group
+from shoal.model.apps.members.label import has_member_replicas
 from shoal.model.defaults import is_global, is_job, replicas_of, update_rule
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -225,9 +225,7 @@ def _loses_majority(
     view: View, spec: ServiceSpec, tasks: Sequence[Task], waiting: WaitingReplicas
 ) -> bool:
     """Whether the replicas are members that have a majority, which an update would end."""
-    container, group = spec.task_template.container_spec, declared_group(spec.labels)
-    is_numbered = container is not None and ".Task.Slot" in container.hostname
-    if is_global(spec) or group == NO_GROUP or not (group or is_numbered):
+    if is_global(spec) or not has_member_replicas(spec):
         return False
     serving = {task.slot for task in tasks if gets_requests(view, task)}
     down = sum(task.slot not in serving for task in waiting.tasks)

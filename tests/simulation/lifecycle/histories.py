@@ -15,6 +15,7 @@ from tests.simulation.lifecycle.project import (
     STARTED,
     WEB,
     WORKER,
+    File,
     behind_proxy,
     changed,
     moved_to_network,
@@ -380,6 +381,50 @@ async def scale_during_a_migration(owner: Owner) -> None:
     owner.meanwhile(owner.deploy(released(file, "web", work=15)))
     await owner.sees_work_by("web", release=2)
     await owner.scale("web", 2)
+
+
+def _with_migrating_server(**changes: object) -> File:
+    site = changed(SITE, "web", work=1, database="db", has_check=True, **changes)
+    return with_backend(site, "web", "db", replace(DATABASE, node="n1"))
+
+
+@history()
+async def release_migrates_and_gets_more_replicas(owner: Owner) -> None:
+    await owner.deploy(file := _with_migrating_server(domain=""))
+    owner.meanwhile(owner.deploy(released(file, "web", work=15, replicas=3)))
+    await owner.sees_work_by("web", release=2)
+    await owner.set_variable("web", 1)
+
+
+@history(nodes=2)
+async def node_of_a_migrating_canary_is_drained(owner: Owner) -> None:
+    await owner.deploy(file := _with_migrating_server(node="n2"))
+    deploy = owner.meanwhile(owner.deploy(released(file, "web", work=20)))
+    await owner.sees_work_by("web", release=2)
+    await owner.drain("n2")
+    await asyncio.sleep(25)
+    await owner.status()
+    await owner.activate("n2")
+    await deploy
+
+
+@history(nodes=2)
+async def node_reboots_during_an_import(owner: Owner) -> None:
+    deploy = owner.meanwhile(owner.deploy({"db": replace(DATABASE, work=60, node="n2")}))
+    await owner.sees_work_by("db", release=1)
+    await owner.suffer("reboot", "n2", 30)
+    await deploy
+    await owner.status()
+
+
+@history(nodes=2)
+async def daemons_crash_during_a_migration(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", node="n2"))
+    deploy = owner.meanwhile(owner.deploy(released(file, "web", work=50)))
+    await owner.sees_work_by("web", release=2)
+    await owner.suffer("crashed daemons", "n2", 35)
+    await deploy
+    await owner.status()
 
 
 # -- rule 4

@@ -6,6 +6,8 @@ COMPAT(peer 0.3): It is under `io.shoal.`, because managers before 0.4 refuse it
 import re
 from collections.abc import Mapping
 
+from shoal.model.spec.service import ServiceSpec
+
 CLUSTER_KEY = "x-shoal-cluster"
 CLUSTER_LABEL = "io.shoal.cluster"
 """Service label (`NAME`): The service's [member
@@ -20,6 +22,13 @@ def declared_group(labels: Mapping[str, str]) -> str:
     """Return the name of a service's member group, `NO_GROUP`, or "" if it declares neither."""
     text = labels.get(CLUSTER_LABEL, "")
     return "" if cluster_correction(text) else text.strip().lower()
+
+
+def has_member_replicas(spec: ServiceSpec) -> bool:
+    """Whether a service's replicas are members: it says so, or numbers their host names."""
+    container, group = spec.task_template.container_spec, declared_group(spec.labels)
+    is_numbered = container is not None and ".Task.Slot" in container.hostname
+    return group != NO_GROUP and bool(group or is_numbered)
 
 
 def cluster_correction(text: str) -> str:

@@ -34,6 +34,7 @@ CUSTOM = {
     "ExternalVolumes": "is written by the removal, for a later one with `--volumes`",
     "AppImages": "deployers build or upload images before the app exists",
     "AppRestore": "its result is shown for a while",
+    "Migrations": "describes data, which outlives its app",
     "GitGrants": "end with their source",
     "GitSource": "can be added before the app exists, and has its own removal",
     "GitBranch": "goes with its source, which would otherwise deploy the commit again",
