@@ -14,6 +14,7 @@ export interface AppRemoval {
   IsIncomplete?: boolean;
   IsReview?: boolean;
   KeptReviews?: string[];
+  Warnings?: string[];
 }
 
 export interface DeployEvent {
