@@ -322,6 +322,7 @@ class FindNeededResponse(_message.Message):
     SEEDED_FIELD_NUMBER: _builtins.int
     KNOWS_SEEDS_FIELD_NUMBER: _builtins.int
     KNOWS_TAGS_FIELD_NUMBER: _builtins.int
+    OF_CRON_JOBS_FIELD_NUMBER: _builtins.int
     knows_seeds: _builtins.bool
     """COMPAT(peer 0.2): False from 0.2, which overlooks the images that volumes are seeded from."""
     knows_tags: _builtins.bool
@@ -332,6 +333,12 @@ class FindNeededResponse(_message.Message):
     def seeded(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Those of `digests` that are data images whose volumes have been seeded."""
 
+    @_builtins.property
+    def of_cron_jobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of `digests` that a cron job of an app needs for its next run.
+        COMPAT(peer 0.6): Empty from managers before 0.7.
+        """
+
     def __init__(
         self,
         *,
@@ -339,10 +346,11 @@ class FindNeededResponse(_message.Message):
         seeded: _abc.Iterable[_builtins.str] | None = ...,
         knows_seeds: _builtins.bool = ...,
         knows_tags: _builtins.bool = ...,
+        of_cron_jobs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "knows_tags", b"knows_tags", "seeded", b"seeded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "knows_tags", b"knows_tags", "of_cron_jobs", b"of_cron_jobs", "seeded", b"seeded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,7 +12,7 @@ from functools import partial
 
 import structlog
 
-from agent.image_cleanup.removal import ImageRemoval
+from agent.image_cleanup.removal import ImageRemoval, names_for_services
 from agent.images.image import Image
 from agent.images.store import ImageStore
 from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
@@ -28,12 +28,6 @@ def is_built_by_deploy(image: Image) -> bool:
     steps = (entry.created_by or "" for entry in reversed(image.history))
     label_steps = itertools.takewhile(lambda step: "LABEL " in step, steps)
     return any(BUILT_BY_LABEL in step for step in label_steps)
-
-
-def _names(image: Image) -> set[str]:
-    """Return all digests and full tags by which a service can name the image."""
-    pushed = (name.partition("@")[2] for name in image.repo_digests)
-    return {image.id, image.manifest_digest, *image.origins, *image.indexes, *pushed}
 
 
 class OldAppImages:
@@ -73,7 +67,11 @@ class OldAppImages:
         is_candidate: Callable[[Image], bool],
         find_needed: Callable[[Collection[str]], Awaitable[set[str]]],
     ) -> set[str]:
-        names = {image.id: _names(image) for image in self._store.list() if is_candidate(image)}
+        names = {
+            image.id: names_for_services(image)
+            for image in self._store.list()
+            if is_candidate(image)
+        }
         needed = await find_needed(set().union(*names.values())) if names else set()
         return {image_id for image_id, own in names.items() if own.isdisjoint(needed)}
 

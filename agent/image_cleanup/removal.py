@@ -25,6 +25,12 @@ Removed = tuple[tuple[str, str], ...]
 """Pairs of an action (`Untagged` or `Deleted`) and a name or id."""
 
 
+def names_for_services(image: Image) -> set[str]:
+    """Return all digests and full tags by which a service can name the image."""
+    pushed = (name.partition("@")[2] for name in image.repo_digests)
+    return {image.id, image.manifest_digest, *image.origins, *image.indexes, *pushed}
+
+
 class ImageRemoval:
     """Removes images from the store; `agent.images.on_disk.removal` decides what goes."""
 
@@ -102,6 +108,19 @@ class ImageRemoval:
         except Unavailable as error:
             _log.info("image kept", image=image.id, reason=str(error))
             return True
+
+    async def of_cron_jobs(self) -> set[str]:
+        """Return the IDs of the images that cron jobs need. They count as in use.
+
+        No container keeps them between runs, and the login that pulled them may have expired.
+        """
+        cluster = self._store.other_hosts.find_cluster()
+        pulled = (image for image in self._store.list() if image.repo_digests)
+        names = {image.id: names_for_services(image) for image in pulled}
+        if cluster is None or not names:
+            return set()
+        needed = await cluster.of_cron_jobs(set().union(*names.values()))
+        return {image_id for image_id, own in names.items() if not own.isdisjoint(needed)}
 
     async def remove_unused(self, image: Image) -> list[tuple[str, str]]:
         """Remove an image with all its names, unless a container, image or service needs it."""

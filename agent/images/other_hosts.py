@@ -41,6 +41,10 @@ class ClusterImages(Protocol):
         """Like `needed_digests`, but also for full references with a tag."""
         ...
 
+    async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
+        """Return the digests that an app's cron job needs; none if no manager responds."""
+        ...
+
     def cluster_id(self) -> str: ...
 
     async def named_uploads(self, digests: Collection[str]) -> Mapping[str, bool]:
@@ -80,7 +84,9 @@ class ClusterImages(Protocol):
         """Return the signers whose tickets this host accepts."""
         ...
 
-    async def pull(self, name: str, *, for_app: bool = False) -> Image:
+    async def pull(
+        self, name: str, auth: RegistryAuth | None = None, *, for_app: bool = False
+    ) -> Image:
         """Get an image from another host or from its registry."""
         ...
 
@@ -140,9 +146,11 @@ class OtherHosts:
         cluster = self.find_cluster()
         return await cluster.built_steps() if cluster is not None else ()
 
-    async def copy(self, name: str, *, for_app: bool = False) -> Image:
+    async def copy(
+        self, name: str, auth: RegistryAuth | None = None, *, for_app: bool = False
+    ) -> Image:
         """Fetch an image that the managers want replicated to this host."""
-        return await self._required_cluster().pull(name, for_app=for_app)
+        return await self._required_cluster().pull(name, auth, for_app=for_app)
 
     def endpoint(self, address: str) -> Endpoint:
         """Return the endpoint of the host at `HOST:PORT`."""

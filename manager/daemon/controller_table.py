@@ -18,7 +18,7 @@ from manager.daemon import app_controllers, backup_controllers, ingress_controll
 from manager.daemon.disk_reserve import keep_disk_reserve
 from manager.daemon.wiring import Host, ManagerParts
 from manager.dispatcher import session_balancing
-from manager.images import copies, prefetch
+from manager.images import copies, cron_images, prefetch
 from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.dns.events import affects_dns_records, has_dns_records
 from manager.monitoring.alerts.delivery import deliver
@@ -351,6 +351,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Node, Service),
         batch_seconds=copies.SETTLE_SECONDS,
         can_wait=True,
+    ),
+    Controller(
+        "cron images",
+        Scope.LEADER,
+        lambda m, c: cron_images.CronImages(m.memory, m.env.agents, m.sealer, c.jobs).reconcile,
+        woken_by=(Node, Service),
+        batch_seconds=copies.SETTLE_SECONDS,
+        can_wait=True,
+        needed_if=cron_images.has_cron_jobs,
     ),
     Controller(
         "image prefetch",

@@ -10,6 +10,7 @@ import structlog
 
 from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
+from manager.agents.node_queries import no_response
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.memory import Memory
 from shoal.common.aio.concurrent import run_all
@@ -17,10 +18,11 @@ from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.api.routes.shoal_routes import IMAGE_COPY
 from shoal.model.apps.files.project_binds import is_data_image
 from shoal.model.apps.service_images import image_names
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -96,17 +98,29 @@ class ImageCopies:
 
 async def copy_image(agents: AgentConnector, node: Node, name: str, *, for_app: bool) -> bool:
     """Have a node fetch an image from the others; return whether it has."""
-    target = build_target(
-        IMAGE_COPY.path(), query={"image": name, "for_app": str(int(for_app))}
-    )
     try:
-        async with awake_timeout(_COPY_SECONDS):
-            status, _ = await ask("POST", agents, node.id, target)
-    except (ClusterError, OSError) as error:  # a timeout is an OSError
+        await fetch_image(agents, node, name, for_app=for_app)
+    except ClusterError as error:
         _log.warning("image not copied", image=name, node=node.id, reason=str(error))
-        return False
-    if status != _OK:  # the reason is in the node's log
-        _log.warning("image not copied", image=name, node=node.id, status=status)
         return False
     _log.info("image copied", image=name, node=node.id)
     return True
+
+
+async def fetch_image(
+    agents: AgentConnector, node: Node, name: str, *, for_app: bool, login: str = ""
+) -> None:
+    """Have a node get an image from the others, or from its registry with `login`."""
+    target = build_target(
+        IMAGE_COPY.path(), query={"image": name, "for_app": str(int(for_app))}
+    )
+    headers = {"X-Registry-Auth": login} if login else {}
+    try:
+        async with awake_timeout(_COPY_SECONDS):
+            status, body = await ask("POST", agents, node.id, target, headers)
+    except TimeoutError as error:
+        raise no_response(_COPY_SECONDS) from error
+    except OSError as error:
+        raise Unavailable(f"node {node.name} does not respond: {error}") from error
+    if status != _OK:
+        raise error_from_response(status, body)

@@ -19,8 +19,10 @@ import structlog
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.dispatcher.assignments.seeded_volumes import is_done_with, volumes_to_ask
+from manager.orchestration.tasks.global_nodes import constraints_of, excluded_by_platform
 from manager.state.capabilities import has_capability, nodes_without_image_sharing
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.pacing import paced
@@ -41,13 +43,15 @@ from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.built_steps import BuiltStep
 from shoal.model.capabilities import Capability
+from shoal.model.defaults import image_content, image_of, is_periodic
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.services.constraints import first_unmet
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeRole, TaskState
+from shoal.model.states import Availability, NodeRole, TaskState
 
 _log = structlog.get_logger(__name__)
 
@@ -159,9 +163,12 @@ class ImageHosts:
         running = self._nodes_of(
             task for task in self._tasks_with(digest) if task.status.state is TaskState.RUNNING
         )
+        jobs = (job for job in cron_jobs(self._view) if image_content(job.spec) == digest)
+        pullers = (node for job in jobs for node in cron_image_nodes(self._view, job.spec))
+        first = self.keepers()[:COPIES]
         found = {
             node.id: node
-            for node in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
+            for node in (*first, *pullers, *running, *self._nodes_that_had(digest))
             if _is_worker(node) and counts_as_ready(self._view, node)
         }
         return list(found.values())[:_WORKERS]
@@ -234,6 +241,11 @@ class ImageHosts:
         return [
             digest for digest in digests if digest in named or digest.startswith(id_prefixes)
         ]
+
+    def of_cron_jobs(self, digests: Iterable[str]) -> list[str]:
+        """Return the digests that an app's cron job needs for its next run."""
+        named = {image_content(job.spec) for job in cron_jobs(self._view)}
+        return [digest for digest in digests if digest in named]
 
     async def seeded(self, digests: Collection[str]) -> list[str]:
         """Return the digests of seed images that no volume needs any more."""
@@ -422,6 +434,37 @@ class ImageHosts:
 
     def _address_of(self, host: Node) -> str:
         return host_and_port(host.addr, self._port)
+
+
+def cron_jobs(view: View) -> list[Service]:
+    """Return the apps' cron jobs that name their image by a digest."""
+    return [
+        service
+        for service in view.services()
+        if is_periodic(service.spec) and "@" in image_of(service.spec)
+        if is_deployed_app(view, app_of(service.spec.labels))
+    ]
+
+
+def cron_image_nodes(view: View, spec: ServiceSpec) -> list[Node]:
+    """Return the nodes that may keep a cron job's image. The first one pulls it.
+
+    Any manager finds that node again: the second is the one that it would be without a drain.
+    """
+    constraints, excluded = constraints_of(spec) or (), excluded_by_platform(view, spec)
+    fitting = sorted(
+        (
+            node
+            for node in view.nodes()
+            if counts_as_ready(view, node) and node.id not in excluded
+            if first_unmet(constraints, node) is None
+            # COMPAT(peer 0.1): Nodes of 0.1 store no copies.
+            if has_capability(view, node, Capability.IMAGE_SHARING)
+        ),
+        key=lambda node: (_is_worker(node), node.created_at, node.id),
+    )
+    active = [node for node in fitting if node.spec.availability == Availability.ACTIVE]
+    return [*active[:1], *fitting[:COPIES]]
 
 
 def _is_worker(node: Node) -> bool:

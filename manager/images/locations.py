@@ -211,6 +211,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             seeded=await self._hosts.seeded(needed),
             knows_seeds=True,
             knows_tags=True,
+            of_cron_jobs=self._hosts.of_cron_jobs(needed),
         )
 
     @override

@@ -11,6 +11,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
+from agent.api.images.pull_and_push import parse_auth
 from agent.api.images.relay import READER_HEADER, relay
 from agent.build.builder.cache.step_keys import OwnSteps
 from agent.images import manifest as documents
@@ -114,10 +115,11 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
-        """Copy an image from another node, so that two nodes have it."""
+        """Get an image from another node, or else from its registry, to keep it."""
         name = call.text("image")
         required_digest(name)
-        await self._images.other_hosts.copy(name, for_app=call.flag("for_app"))
+        auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
+        await self._images.other_hosts.copy(name, auth, for_app=call.flag("for_app"))
         return call.empty(204)
 
     @handles(docker_routes.MANIFEST_GET, docker_routes.MANIFEST_HEAD)

@@ -276,6 +276,14 @@ class NodeImages:
         # COMPAT(peer 0.5): A manager before 0.6 overlooks tags, so all count as needed.
         return set(reply.digests if reply.knows_tags else names)
 
+    async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
+        request = images_pb2.FindNeededRequest(digests=digests)
+        try:
+            return set((await self._ask(lambda stub: stub.FindNeeded, request)).of_cron_jobs)
+        except ClusterError as error:  # a full disk cannot wait for a manager
+            _log.info("cannot query managers for the images of cron jobs", reason=str(error))
+            return set()
+
     def cluster_id(self) -> str:
         return self._current.get().cluster_id
 

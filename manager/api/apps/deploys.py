@@ -10,6 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.agents.node_requests import remove_volume
+from manager.api.apps.cron_images import pull_cron_images
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
@@ -56,6 +57,8 @@ if TYPE_CHECKING:
     from manager.apps.commands.deployer import Deployer
     from manager.apps.rollout.following import Follower
     from manager.apps.rollout.reporting.progress import Send
+
+    _Verify = Callable[[Send, Verdict], Awaitable[None]]
 
 _log = structlog.get_logger(__name__)
 
@@ -138,7 +141,7 @@ class AppHandlers:
         request = await call.body(DeployRequest)
         if follower := await deployer.repeated(app, request.request_id):
             follower.email = request.email or ""
-            return await roll_out(call, follower, ())
+            return await self._deploy(call, follower, ())
         early = EarlyNotices(call)
         try:
             async with _noting_refusal(deployer, app):
@@ -154,7 +157,24 @@ class AppHandlers:
         except ClusterError as error:
             return await early.refuse(error)
         rollout.email, notices = request.email or "", intent.app.notices
-        return await roll_out(call, rollout, notices, early=early)
+        return await self._deploy(call, rollout, notices, early=early)
+
+    async def _deploy(
+        self,
+        call: Call,
+        rollout: "Follower",
+        notices: Iterable[str],
+        verify: "_Verify | None" = None,
+        early: EarlyNotices | None = None,
+    ) -> web.StreamResponse:
+        """Stream a rollout that may bring new images, and pull those of its cron jobs."""
+
+        async def finish(send: "Send", verdict: Verdict) -> None:
+            if verdict.succeeded and rollout.rollout is not None:
+                await pull_cron_images(self._backend, rollout.rollout.services, send)
+            await (verify(send, verdict) if verify else send(DeployEvent(verdict=verdict)))
+
+        return await roll_out(call, rollout, notices, finish, early)
 
     @handles(shoal_routes.APP_NOTE_FAILED_DEPLOY)
     async def note_failed_deploy(self, call: Call) -> web.StreamResponse:
@@ -180,7 +200,7 @@ class AppHandlers:
             return await early.refuse(error)
         check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
         verify = partial(check.send_verified, timeout=request.timeout)
-        return await roll_out(call, rollout, intent.app.notices, verify, early)
+        return await self._deploy(call, rollout, intent.app.notices, verify, early)
 
     @handles(shoal_routes.APP_PLAN_UPDATE)
     async def plan_update(self, call: Call) -> web.StreamResponse:
@@ -213,7 +233,7 @@ class AppHandlers:
         except UnconfirmedRisks as error:
             return await ask_to_confirm(call, error.risks)
         if follower is not None:
-            return await roll_out(call, follower, intent.app.notices)
+            return await self._deploy(call, follower, intent.app.notices)
         verdict = await finish_unchanged(backend.operations, intent)
         stream = await call.stream("application/json")
         for notice in intent.app.notices:
@@ -311,7 +331,7 @@ async def roll_out(
     call: Call,
     rollout: "Follower",
     notices: Iterable[str],
-    verify: "Callable[[Send, Verdict], Awaitable[None]] | None" = None,
+    verify: "_Verify | None" = None,
     early: EarlyNotices | None = None,
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.

@@ -24,6 +24,7 @@ class Cluster:
     def __init__(self, host: Host) -> None:
         self._store = host.store
         self.elsewhere: set[str] = set()
+        self.scheduled: set[str] = set()
         self.is_silent = False
         self.can_rely = True
 
@@ -42,6 +43,9 @@ class Cluster:
 
     async def needed_pulls(self, names: Collection[str]) -> set[str]:
         return await self.needed_digests(names)
+
+    async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
+        return self.scheduled.intersection(digests)
 
     def cluster_id(self) -> str:
         return "cluster"
@@ -70,7 +74,7 @@ class Cluster:
     def signers(self) -> Signers:
         raise NotImplementedError
 
-    async def pull(self, name: str, *, for_app: bool = False) -> Image:
+    async def pull(self, name: str, auth: object = None, *, for_app: bool = False) -> Image:
         raise NotFound(name)
 
 
@@ -104,6 +108,17 @@ async def test_full_disk_deletes_images_that_other_nodes_have(
     await host.collector.check()
     left = {image.manifest_digest for image in host.store.list()}
     assert left == {digests[1], host.store.find("c:1").manifest_digest}
+
+
+async def test_full_disk_keeps_the_image_of_a_cron_job(host: Host, cluster: Cluster) -> None:
+    for name in ("report", "other"):
+        await host.have(name, pulled=True)
+    (report,) = (image for image in host.store.list() if "report" in image.names[0])
+    cluster.scheduled = {report.manifest_digest}
+    cluster.elsewhere = {image.manifest_digest for image in host.store.list()}
+    host.clock.time += MIN_AGE
+    await host.collector.check()
+    assert [image.id for image in host.store.list()] == [report.id]
 
 
 async def test_last_copy_is_removed_only_with_force(host: Host, cluster: Cluster) -> None:

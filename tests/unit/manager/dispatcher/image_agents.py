@@ -1,6 +1,7 @@
 """Fake agents that only report their images and accept copies."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -21,6 +22,8 @@ class Agents:
         images: for each node, the images it has: digest to whether no registry has it.
         asked: the nodes that were queried for an image, in order.
         for_app: whether a node's last copy was made for an app.
+        logins: the `X-Registry-Auth` of a node's last copy.
+        refusal: the error with which every copy fails.
         seeds: the states of volumes, by node and name.
         clock: added to the description of an image by an agent that accepts tickets.
     """
@@ -29,6 +32,8 @@ class Agents:
         self._directory = directory
         self.images = images
         self.for_app: dict[str, bool] = {}
+        self.logins: dict[str, str] = {}
+        self.refusal = ""
         self.asked: list[str] = []
         self.seeds: dict[tuple[str, str], SeedState] = {}
         self.clock: dict[str, str] = {}
@@ -52,6 +57,8 @@ class Agents:
     def _handler(self, node: str) -> Callable[..., Coroutine[Any, Any, None]]:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             head = (await reader.readuntil(b"\r\n\r\n")).decode()
+            if login := re.search(r"X-Registry-Auth: (\S+)", head):
+                self.logins[node] = login[1]
             writer.write(self._answer(node, *head.split()[:2]))
             await writer.drain()
             writer.close()
@@ -63,6 +70,8 @@ class Agents:
         if target.startswith("/shoal/v1/volume/seed"):
             return _json(self.seeds.get((node, query["name"][0]), SeedState()))
         digest = query["image"][0].partition("@")[2]
+        if method == "POST" and self.refusal:
+            return _json({"message": self.refusal}).replace(b"200 OK", b"404 Not Found")
         if method == "POST":
             self.images[node][digest] = True
             self.for_app[node] = query["for_app"] == ["1"]
