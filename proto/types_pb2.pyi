@@ -1719,11 +1719,16 @@ class IngressPort(_message.Message):
     PUBLISHED_FIELD_NUMBER: _builtins.int
     BACKENDS_FIELD_NUMBER: _builtins.int
     LOCAL_ONLY_FIELD_NUMBER: _builtins.int
+    DRAINING_FIELD_NUMBER: _builtins.int
     protocol: _builtins.str
     published: _builtins.int
     local_only: _builtins.bool
     @_builtins.property
     def backends(self) -> _containers.RepeatedCompositeFieldContainer[Global___Backend]: ...
+    @_builtins.property
+    def draining(self) -> _containers.RepeatedCompositeFieldContainer[Global___Backend]:
+        """Stopping tasks that get no new UDP flows, but keep those that they have."""
+
     def __init__(
         self,
         *,
@@ -1731,10 +1736,11 @@ class IngressPort(_message.Message):
         published: _builtins.int = ...,
         backends: _abc.Iterable[Global___Backend] | None = ...,
         local_only: _builtins.bool = ...,
+        draining: _abc.Iterable[Global___Backend] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backends", b"backends", "local_only", b"local_only", "protocol", b"protocol", "published", b"published"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backends", b"backends", "draining", b"draining", "local_only", b"local_only", "protocol", b"protocol", "published", b"published"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,11 +4,12 @@ Implements `agent.cluster.tasks.worker.ClusterNetwork` with
 `agent.network.host_network.HostNetwork`.
 """
 
+from collections.abc import Iterable
 from typing import cast
 
 from agent.network import desired_state
 from agent.network.host_network import HostNetwork
-from shoal.model.assignment import Assignments, IngressSet, MeshPart
+from shoal.model.assignment import Assignments, Backend, IngressSet, MeshPart
 from shoal.model.ids import NodeID
 
 
@@ -77,15 +78,17 @@ def mesh_of(
 
 def ingress_of(ingress: IngressSet) -> tuple[desired_state.IngressPort, ...]:
     """Convert the published ports to the host network's desired state."""
+
+    def converted(backends: Iterable[Backend]) -> tuple[desired_state.Backend, ...]:
+        return tuple(desired_state.Backend(address=b.address, port=b.port) for b in backends)
+
     return tuple(
         desired_state.IngressPort(
             protocol=cast("desired_state.Protocol", port.protocol),
             published_port=port.published,
-            backends=tuple(
-                desired_state.Backend(address=backend.address, port=backend.port)
-                for backend in port.backends
-            ),
+            backends=converted(port.backends),
             local_only=port.local_only,
+            draining=converted(port.draining),
         )
         for port in ingress.ports
     )

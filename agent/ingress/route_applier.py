@@ -162,6 +162,11 @@ class RouteApplier:
         self._changed.set()
         self._changed = asyncio.Event()
 
+    @property
+    def backends(self) -> Backends:
+        """The backends that Traefik may connect to."""
+        return self._open
+
     async def restore(self) -> None:
         """Restore the firewall rules. Call before the network adopts containers."""
         try:

@@ -10,19 +10,23 @@ import asyncio
 import math
 import ssl
 from collections.abc import Callable, Coroutine
+from functools import partial
 from pathlib import Path
 
 import structlog
 from msgspec.structs import replace
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
+from agent.engine.container import Container
 from agent.engine.tasks.connection_draining import wait_for_connections
 from agent.engine.tasks.controller import EngineController, EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
+from agent.ingress.http3_requests import wait_for_requests
 from agent.ingress.route_applier import MOUNTED, RouteApplier
 from agent.ingress.traefik_binary import find_program
 from agent.ingress.traefik_config import DIRECTORY, flags_with
+from agent.network.connections.tcp_activity import connections_of
 from agent.runtime.task_controller import ContainerState, Crashed, RuntimeFailure
 from shoal.common.aio.concurrent import first_error
 from shoal.common.linux.programs import NOBODY
@@ -146,9 +150,15 @@ class ProxyController:
         if container is not None:
             await self._until(
                 lambda: self._is_off() or bool(self._proxy.why_stuck),
-                lambda: wait_for_connections(container, math.inf),
+                lambda: self._wait_for_clients(container),
             )
         await self._stop()
+
+    async def _wait_for_clients(self, container: Container) -> None:
+        await wait_for_connections(container, math.inf)
+        if container.state.running:
+            connections = partial(connections_of, container.state.pid)
+            await wait_for_requests(connections, lambda: self._proxy.backends)
 
     def _is_off(self) -> bool:
         wanted = self._proxy.wanted

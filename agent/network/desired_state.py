@@ -274,13 +274,15 @@ class Backend(msgspec.Struct, frozen=True, kw_only=True, order=True):
 class IngressPort(msgspec.Struct, frozen=True, kw_only=True):
     """A service's port, published on every host; without backends it refuses connections.
 
-    A host prefers its own tasks; with `local_only` it uses no others.
+    A host prefers its own tasks; with `local_only` it uses no others. The `draining` ones keep
+    their UDP flows, and get no new ones.
     """
 
     protocol: Protocol = "tcp"
     published_port: int
     backends: tuple[Backend, ...] = ()
     local_only: bool = False
+    draining: tuple[Backend, ...] = ()
 
 
 class ClusterNetworks(msgspec.Struct, frozen=True, kw_only=True):

@@ -291,12 +291,14 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A published port of the cluster and the tasks that receive its connections.
 
     A node prefers its own tasks. `local_only`: it never forwards to another node.
+    `draining`: stopping tasks that get no new UDP flows, but keep those that they have.
     """
 
     protocol: str
     published: int
     backends: tuple[Backend, ...] = ()
     local_only: bool = False
+    draining: tuple[Backend, ...] = ()
 
 
 class ManagerAddress(msgspec.Struct, frozen=True, kw_only=True, gc=False):

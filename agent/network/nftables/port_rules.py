@@ -32,7 +32,7 @@ class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
         key: unique on the host.
         number: the published port number.
         picks: its backend selection chains, as address family and number of backends.
-        udp_targets: for UDP ports, the current backends.
+        udp_targets: for UDP ports, the backends whose flows stay.
         proxy_target: the userland proxy's backend, if the port is bound to specific host IPs.
     """
 
@@ -66,7 +66,9 @@ class IngressPortRules:
     def published_port(self, entry: IngressPort) -> PublishedPort:
         """Route the port to local tasks, else to other hosts' tasks, else refuse it."""
         ipv4 = sorted(self._choose_backends(entry))
-        ipv6 = [(ipv6_of(self._prefix6, a), port) for a, port in ipv4] if self._prefix6 else []
+        ipv6 = self._as_ipv6(ipv4)
+        draining = [(backend.address, backend.port) for backend in entry.draining]
+        with_flows = (*ipv4, *ipv6, *draining, *self._as_ipv6(draining))
         protocol, number = entry.protocol, entry.published_port
         return PublishedPort(
             key=f"{protocol} . {number}",
@@ -77,8 +79,12 @@ class IngressPortRules:
                 *((("refused", f"{protocol} . {number}", ""),) if not ipv4 else ()),
             ),
             picks=_pick_chains(ipv4, ipv6),
-            udp_targets=frozenset((*ipv4, *ipv6)) if protocol == "udp" else None,
+            udp_targets=frozenset(with_flows) if protocol == "udp" else None,
         )
+
+    def _as_ipv6(self, targets: list[Target]) -> list[Target]:
+        prefix = self._prefix6
+        return [(ipv6_of(prefix, address), port) for address, port in targets] if prefix else []
 
     def _choose_backends(self, entry: IngressPort) -> set[Target]:
         own, others = set(), set()

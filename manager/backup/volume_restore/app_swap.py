@@ -16,6 +16,7 @@ from manager.operations.wait_until import wait_until
 from manager.state.data_locks import awaited_work
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, is_stopped
+from manager.store.memory import Memory
 from shoal.model.apps.data_work import DataWork, KeptSnapshot, Stage
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
@@ -34,7 +35,7 @@ def swap_of(view: View, app: str, job: str) -> DataWork | None:
 
 
 async def await_stops(
-    view: View,
+    view: Memory,
     left: Callable[[], list[Task]],
     step: str,
     show: Callable[[str], Awaitable[None]],

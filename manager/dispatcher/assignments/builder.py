@@ -24,11 +24,12 @@ from manager.dispatcher.assignments.secrets_and_configs import (
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
+from manager.ingress.traefik_service import is_proxy_spec
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.lifecycle.restart_policy import restart_rule_of
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
-from manager.state.serving import is_deployed_app, is_last_to_stop
+from manager.state.serving import is_deployed_app, is_last_to_stop, is_on_down_node
 from manager.state.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.apps.versions import app_of
@@ -144,7 +145,18 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
                 for address in task.status.addresses[:1]
             ),
             local_only=shoal_labels.is_on(service.spec.labels, shoal_labels.LOCAL_ONLY),
+            draining=tuple(_draining_proxies(view, service, port)),
         )
+
+
+def _draining_proxies(view: View, service: Service, port: PortConfig) -> Iterable[Backend]:
+    """A QUIC connection, unlike other UDP flows, cannot go on with another task."""
+    is_quic = protocol_of(port) == "udp" and is_proxy_spec(service.spec)
+    for task in view.tasks_of_service(service.id) if is_quic else ():
+        is_stopping = not task.wanted and task.status.state is TaskState.RUNNING
+        if is_stopping and task.node_id is not None and not is_on_down_node(view, task):
+            for address in task.status.addresses[:1]:
+                yield Backend(address=address, port=port.target_port, node_id=task.node_id)
 
 
 def _own_targets(port: PortConfig, specs: Mapping[int, ServiceSpec]) -> dict[int, int]:

@@ -233,6 +233,27 @@ async def test_sctp_port_is_reachable_on_host_loopback(networks: Networks) -> No
 
 
 @pytest.mark.parametrize("addresses", BOTH, ids=["IPv4", "IPv6"])
+async def test_udp_flow_stays_with_a_draining_backend_until_that_is_gone(
+    networks: Networks, addresses: dict[str, str]
+) -> None:
+    old = await networks["a"].attach("old", ON_GWBRIDGE)
+    new = await networks["b"].attach("new", ON_GWBRIDGE)
+    before, after = (replace(ingress(5353, task), protocol="udp") for task in (old, new))
+    with (
+        telling(old, "old"),
+        telling(new, "new"),
+        _datagrams(OUTSIDE, addresses["c"], 5353) as client,
+        _datagrams(OUTSIDE, addresses["c"], 5353) as later_client,
+    ):
+        await networks["c"].set_ingress([before])
+        assert await _told(client) == "old"
+        await networks["c"].set_ingress([replace(after, draining=before.backends)])
+        assert (await _told(client), await _told(later_client)) == ("old", "new")
+        await networks["c"].set_ingress([after])
+        assert await _told(client) == "new"
+
+
+@pytest.mark.parametrize("addresses", BOTH, ids=["IPv4", "IPv6"])
 async def test_udp_flow_switches_to_new_backend_immediately(
     networks: Networks, addresses: dict[str, str]
 ) -> None:

@@ -23,6 +23,7 @@ from manager.dispatcher.assignments.builder import (
 )
 from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.dispatcher.assignments.networks import assigned_network
+from manager.ingress.traefik_service import proxy_spec
 from manager.state.view import View
 from shoal.model.assignment import (
     AssignedTask,
@@ -38,6 +39,7 @@ from shoal.model.assignment import (
     Peer,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import (
     Endpoint,
     ManagerInfo,
@@ -146,6 +148,27 @@ def test_node_gets_only_the_backends_that_it_uses(local_only: str, elsewhere: li
     for node, expected in (("n1", ["n1"]), ("n3", elsewhere)):
         (port,) = made(view, NodeID(node), DecryptedSecrets({}, bytes)).ingress.ports
         assert [backend.node_id for backend in port.backends] == expected
+
+
+@pytest.mark.parametrize("is_traefik", [True, False])
+def test_only_a_stopping_traefik_keeps_its_udp_flows(is_traefik: bool) -> None:
+    ports = (PortConfig(protocol="udp", target_port=443, published_port=443), INGRESS)
+    spec = proxy_spec(IngressSpec()) if is_traefik else make_spec()
+    service = make_service("s1", spec, endpoint=Endpoint(ports=ports))
+    stopped = {"desired_state": S.SHUTDOWN}
+    view = tables(
+        make_node("n1"),
+        make_node("n2", state=NodeState.DOWN),
+        service,
+        make_task("new", service, addresses=("10.1.0.2",)),
+        make_task("old", service, addresses=("10.1.0.3",), **stopped),
+        make_task("ended", service, state=S.SHUTDOWN, addresses=("10.1.0.4",), **stopped),
+        make_task("lost", service, node="n2", addresses=("10.2.0.2",), **stopped),
+    )
+    udp, tcp = made(view, N1, DecryptedSecrets({}, bytes)).ingress.ports
+    assert [backend.address for backend in udp.backends] == ["10.1.0.2"]
+    assert [backend.address for backend in udp.draining] == ["10.1.0.3"] * is_traefik
+    assert not tcp.draining
 
 
 def test_assignments_list_mesh_peers_and_managers() -> None:
