@@ -206,8 +206,7 @@ class PortPublisher:
         if not text or self._events.generation() == before + transactions:
             self._ruleset = new
         # else: another program may have changed our rules, so the next `apply` replaces all
-        if text:
-            self._delete_stale_flows(old, new)
+        self._delete_stale_flows(old, new)  # the end of a draining backend changes no rule
 
     def _create_timeouts(self) -> int:
         """Create conntrack timeout objects if supported; return the transaction count."""
