@@ -68,6 +68,7 @@ class RestoreJob:
         self._view = tools.memory
         self._restore = restore
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
+        self._spared_jobs: set[ServiceID] = set()
         self._empty: list[RestoredVolume] = []
         self._staged_files: dict[RestoredVolume, StagedFiles] = {}
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
@@ -266,11 +267,14 @@ class RestoreJob:
         if all(volume in self._empty for volume in volumes):
             return
         for job in jobs.running_jobs(self._view, app, holds.acquired_at):
-            if not await jobs.may_stop(job, tools.checks, by_deployer=by_deployer):
-                await self._warn_once([jobs.about_spared(job)])
+            if job.id in self._spared_jobs:
                 continue
+            if not await jobs.may_stop(job, tools.checks, by_deployer=by_deployer):
+                self._spared_jobs.add(job.id)
+                await self._warn([jobs.about_spared(job)])
+                continue
+            await self._warn(jobs.about_stop(self._view, job))
             await self._step(f"Stopping {job.spec.name}", has_stopped=True)
-            await self._warn_once(jobs.about_stop(self._view, job))
             await self._write(partial(self._stopping_run, job.id))
         left = partial(jobs.stopping_runs, self._view, app)
         await await_stops(self._view, left, "Still stopping", self._step)
@@ -279,12 +283,6 @@ class RestoreJob:
         now, ids = self._tools.clock.now(), self._tools.operations.ids
         if (job := self._view.service(identity)) is not None:
             yield from jobs.stopping_run(self._view, job, now, ids)
-
-    async def _warn_once(self, warnings: Iterable[str]) -> None:
-        steps = self._restore.steps
-        await self._warn(
-            text for text in warnings if Why.WARNING(detail=text).text not in steps
-        )
 
     def _holding_back(self) -> Iterator[Change]:
         view, restore, now = self._view, self._restore, self._tools.clock.now()

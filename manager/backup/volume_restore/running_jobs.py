@@ -8,23 +8,21 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from shlex import join
 
-from msgspec.structs import replace
-
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.store_writer import WriteChecks
-from manager.orchestration.services.stopped_services import stop_slots
+from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View, is_stopped
 from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.changes import Change, Delete, Update
+from shoal.model.changes import Change, Delete
 from shoal.model.defaults import is_job, is_periodic
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
-from shoal.model.objects import JobStatus, Service, Task
+from shoal.model.objects import Service, Task
 
 
 def apps_using(view: View, volumes: Iterable[str]) -> list[str]:
@@ -54,12 +52,7 @@ def stopping_run(view: View, job: Service, now: datetime, ids: IdSource) -> Sequ
         return (Delete(job),)
     if not is_periodic(job.spec):
         return stopping(view, job, now)
-    given_up = replace(job.job_status or JobStatus(), last_execution=None)
-    stops = stop_slots(TaskMaker(view, job, now, ids), "its app is being restored")
-    return (
-        Update(replace(job, job_status=given_up, updated_at=now)),
-        *(change for group in stops for change in group.changes),
-    )
+    return giving_up_run(TaskMaker(view, job, now, ids), "its app is being restored")
 
 
 def stopping_runs(view: View, app: str) -> list[Task]:

@@ -74,13 +74,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         if (usage := facts.usages.get(node.id)) and not is_lost(node)
         if hosts.disk_fullness(usage) >= hosts.DISK_WARNING
     }
-    troubles = [
-        found
-        for standing in standings
-        if not is_paused_keepalived(view, standing.service)
-        if (found := trouble_of_service(standing, facts))
-        if not (found.task and blocking_run(view, found.task))  # the node's problem covers it
-    ]
+    troubles = _troubles(view, standings, facts)
     by_host, by_id = _by_cause(troubles, [*ahead, *lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
@@ -128,6 +122,16 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     ]
     problems = with_git_problems(view, facts, with_failed_updates(view, problems))
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _troubles(view: View, standings: Iterable[Standing], facts: Facts) -> list[Trouble]:
+    return [
+        found
+        for standing in standings
+        if not is_paused_keepalived(view, standing.service)
+        if (found := trouble_of_service(standing, facts))
+        if not (found.task and blocking_run(view, found.task))  # the node's problem covers it
+    ]
 
 
 def _absent_nodes(view: View) -> tuple[list[Node], list[Node], list[Node]]:

@@ -117,9 +117,6 @@ def _restore(event: Event, view: View) -> Iterable[str]:
     return [service.id for service in view.services() if is_periodic(service.spec)]
 
 
-timetable = service_or_tasks | _take_over | _restore
-
-
 @on_change_of(Service, Task)
 def service_or_task_status(event: Event, view: View) -> Iterable[str]:
     """Wake the changed service, or the service of a task that its agent prepares or retries."""
@@ -232,6 +229,7 @@ def _refused_task(event: Event, view: View) -> Iterable[str]:
 replicas = tasks_or_their_node | _refused_task
 """A replica that finds no node ends its turn."""
 held_tasks = replicas | _held_neighbours | _prepared_first
+timetable = tasks_or_their_node | _refused_task | _take_over | _restore
 updated_service = tasks_or_any_node | _refused_task | _freed_room
 
 

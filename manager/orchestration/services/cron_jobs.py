@@ -14,19 +14,22 @@ from datetime import datetime, tzinfo
 
 from msgspec.structs import replace
 
+from manager.orchestration.services.stopped_services import stop_slots
 from manager.orchestration.tasks.clock_skew import is_before_correction
-from manager.orchestration.tasks.new_tasks import iteration_of
+from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
+from manager.orchestration.tasks.slots import awaits_reboot
 from manager.state.lifecycle.job_runs import is_being_restored
 from manager.state.pauses import CRON_JOBS
+from manager.state.serving import is_on_down_node
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.ids import IdSource, ServiceID
-from shoal.model.objects import JobStatus, Service, UpdateStatus
+from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE, UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import UpdateState
+from shoal.model.states import TaskState, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.spec_errors import invalid
 
@@ -91,7 +94,7 @@ def _zone(name: str) -> tzinfo:
 
 def run_start(view: View, service: Service) -> datetime | None:
     """Return when a job's run in progress started; None if there is none."""
-    if service.job_status is None or not _is_under_way(view, service):
+    if service.job_status is None or not _tasks_in_progress(view, service):
         return None
     return service.job_status.last_execution
 
@@ -100,7 +103,7 @@ def planned_run(view: View, service: Service) -> datetime | None:
     """Return when a cron job starts next; None during a run, a stop or a pause."""
     if not is_periodic(service.spec) or CRON_JOBS.holds(view):
         return None
-    if _is_under_way(view, service) or is_stopped(view, service):
+    if _tasks_in_progress(view, service) or is_stopped(view, service):
         return None
     after = _last_end_or_change(view, service, service.updated_at)
     return next_run(job_schedule(service.spec), after)
@@ -159,8 +162,14 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     schedule = job_schedule(service.spec) if service is not None else ""
     if service is None or not schedule:
         return NOTHING
-    if _is_under_way(view, service) or is_stopped(view, service):
+    if is_stopped(view, service):
         return NOTHING
+    if tasks := _tasks_in_progress(view, service):
+        make = TaskMaker(view, service, now, ids)
+        if not all(make.is_outdated(task) and _has_found_no_node(task) for task in tasks):
+            return NOTHING
+        reason = "no node could take it, and the job has changed"
+        return Decision(groups=(Group(giving_up_run(make, reason), reason),))
     if schedule == AT_UPDATES:
         has_run = (service.job_status or JobStatus()).last_execution is not None
         return NOTHING if has_run else _write_message(service, "runs at its next update", now)
@@ -181,11 +190,31 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
 
 
-def _is_under_way(view: View, service: Service) -> bool:
-    return any(
-        task.wanted and not task.ended and task.job_iteration == iteration_of(service)
+def giving_up_run(make: TaskMaker, reason: str) -> tuple[Change, ...]:
+    """Return the changes that end a cron job's run, and leave the job to its next time."""
+    job = make.service
+    given_up = replace(job.job_status or JobStatus(), last_execution=None)
+    stops = (change for group in stop_slots(make, reason) for change in group.changes)
+    return Update(
+        replace(job, job_status=given_up, update_status=None, updated_at=make.now)
+    ), *stops
+
+
+def _tasks_in_progress(view: View, service: Service) -> list[Task]:
+    """A global job's task on a down node has no successor, and must not block the others."""
+    return [
+        task
         for task in view.tasks_of_service(service.id)
-    )
+        if task.wanted and not task.ended and task.job_iteration == iteration_of(service)
+        if task.slot or not is_on_down_node(view, task)
+    ]
+
+
+def _has_found_no_node(task: Task) -> bool:
+    """Whether the scheduler refuses a task, for a reason that does not pass by itself."""
+    will_pass = parse_cause(task.status.err).kind in (Why.WAITS_FOR_TASK, Why.VOLUME_HELD)
+    is_refused = task.status.state is TaskState.PENDING and bool(task.status.err)
+    return is_refused and not (will_pass or awaits_reboot(task))
 
 
 def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime:

@@ -1,8 +1,9 @@
 """Job services: tasks that run to completion, once per iteration. Pure.
 
 A replicated job fills slots 1 to `TotalCompletions`, at most `MaxConcurrent` at a time. A
-global job runs once on each node that fits, also on nodes that join later. Unfinished tasks of
-an earlier iteration are removed. Called when the service, its tasks or a node changes.
+global job runs once on each node that fits, also on nodes that join later. An app's cron job
+gets further slots only with its next run. Unfinished tasks of an earlier iteration are removed.
+Called when the service, its tasks or a node changes.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,13 +18,16 @@ from manager.orchestration.tasks.global_nodes import (
 )
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
+from manager.state.serving import is_deployed_app
 from manager.state.start_failures import is_blamed_on_node
-from manager.state.view import View, is_stopped
+from manager.state.view import View, creation_order, is_stopped
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group
-from shoal.model.defaults import Mode, job_schedule, job_size, mode_of
+from shoal.model.defaults import Mode, is_periodic, job_schedule, job_size, mode_of
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.objects import Task
+from shoal.model.objects import Node, Task
 from shoal.model.services.constraints import first_unmet
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState, TaskState
 
 TasksBySlot = dict[SlotKey, list[Task]]
@@ -58,6 +62,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
     size = job_size(make.service.spec)
+    completions = job_size(_spec_of_run(make, tasks_by_slot)).completions
     active = 0
     free: list[SlotKey] = []
     for number in range(1, size.completions + 1):
@@ -71,7 +76,7 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
         elif any(task.wanted for task in tasks):
             active += 1
             yield from advance(make, tasks)
-        else:
+        elif number <= completions:
             free.append(slot_key)
     for slot_key in free[: max(size.concurrent - active, 0)]:
         yield from fill(make, slot_key, tasks_by_slot.get(slot_key, ()), "wanted by the job")
@@ -84,6 +89,7 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
 def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
     constraints = constraints_of(make.service.spec)
     excluded = excluded_by_platform(make.view, make.service.spec)
+    earlier_constraints = constraints_of(_spec_of_run(make, tasks_by_slot)) or ()
     for node in make.view.nodes():
         slot_key: SlotKey = (0, str(node.id))
         tasks = tasks_by_slot.get(slot_key, [])
@@ -99,13 +105,32 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
         elif (
             takes_tasks_now(make.view, node)
             and constraints is not None
-            and first_unmet(constraints, node) is None
+            and first_unmet((*constraints, *earlier_constraints), node) is None
+            and not _has_joined_since_run(make, node)
         ):
             yield from fill(make, slot_key, tasks, "wanted by the job")
     for slot_key, tasks in tasks_by_slot.items():
         removed = make.view.node(NodeID(slot_key[1])) is None
         if removed and not any(_completed(task) for task in tasks):
             yield from advance(make, tasks)
+
+
+def _keeps_to_schedule(make: TaskMaker) -> bool:
+    """Whether the job's run stays as large as it began: that holds for an app's cron job."""
+    spec = make.service.spec
+    return is_periodic(spec) and is_deployed_app(make.view, app_of(spec.labels))
+
+
+def _spec_of_run(make: TaskMaker, tasks_by_slot: TasksBySlot) -> ServiceSpec:
+    """Return the spec that limits the run's slots, so that a deploy starts no cron job."""
+    if not tasks_by_slot or not _keeps_to_schedule(make):
+        return make.service.spec
+    return min((tasks[0] for tasks in tasks_by_slot.values()), key=creation_order).service_spec
+
+
+def _has_joined_since_run(make: TaskMaker, node: Node) -> bool:
+    began = make.service.job_status.last_execution if make.service.job_status else None
+    return began is not None and node.created_at > began and _keeps_to_schedule(make)
 
 
 def _stop_rest(make: TaskMaker, tasks: Sequence[Task]) -> Iterable[Group]:
