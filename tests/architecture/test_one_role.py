@@ -17,6 +17,7 @@ ROLE_READERS = {
     "backup/definitions/definition.py",
     "backup/volume_restore/restore_requests.py",
     "backup/volume_restore/restore_start.py",
+    "backup/volume_restore/running_jobs.py",
     "state/lifecycle/failed_jobs.py",
     "state/lifecycle/job_runs.py",
 }

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import restart_risks
 from manager.backup.volume_restore.initiators import is_initiator, may_write
-from manager.backup.volume_restore.running_jobs import planned_stops
+from manager.backup.volume_restore.running_jobs import planned_stops, running_jobs
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.store_writer import WriteChecks
 from manager.orchestration.tasks.readiness import (
@@ -131,11 +131,12 @@ async def plan_clients(
     """Return what the caller's restore does with the services that mount none of `volumes`."""
     users = [service for v in volumes for service in services_using(view, v.volume)]
     restored, used = {service.spec.name for service in users}, used_services(view, app)
+    runs = running_jobs(view, app)
     others = [
         service
         for service in sorted(view.services_of_app(app), key=lambda s: s.spec.name)
         if service.spec.name not in restored and should_run(view, service)
-        if not is_initiator(view, service)
+        if not is_initiator(view, service) and service not in runs
     ]
     clients = [s for s in others if not restored.isdisjoint(used[s.spec.name])]
     stopped = {service.spec.name for service in users if is_stopped(view, service)}

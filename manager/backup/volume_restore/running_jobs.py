@@ -14,9 +14,10 @@ from manager.operations.store_writer import WriteChecks
 from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable
+from manager.state.lifecycle.roles import Kind, role
 from manager.state.view import View, is_stopped
 from manager.state.writer_handover import has_started
-from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.lifecycle import is_one_off, is_temporary
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import is_job, is_periodic
@@ -41,9 +42,17 @@ def running_jobs(view: View, app: str, begun_by: datetime | None = None) -> list
             for task in run
         )
 
-    jobs = (s for s in view.services() if is_job(s.spec) and app_of(s.spec.labels) == app)
+    jobs = (s for s in view.services() if app_of(s.spec.labels) == app and _is_a_job(view, s))
     running = (job for job in jobs if not is_stopped(view, job) and is_running(job))
     return sorted(running, key=lambda job: job.spec.name)
+
+
+def _is_a_job(view: View, service: Service) -> bool:
+    """An undecided service counts if it is named like a job, as `migrate` is."""
+    if is_job(service.spec) or is_temporary(service.spec.labels):
+        return is_job(service.spec)
+    kind, _, has_job_name = role(view, service)
+    return kind is Kind.UNDECIDED and has_job_name
 
 
 def stopping_run(view: View, job: Service, now: datetime, ids: IdSource) -> Sequence[Change]:
@@ -59,13 +68,14 @@ def stopping_runs(view: View, app: str) -> list[Task]:
     """Return the tasks of the app's jobs that are to stop, and have not been seen to."""
 
     def is_to_stop(task: Task) -> bool:
-        job = view.service(task.service_id)
-        return not task.wanted or job is None or is_stopped(view, job)
+        if (service := view.service(task.service_id)) is None:
+            return is_job(task.service_spec)
+        return _is_a_job(view, service) and (not task.wanted or is_stopped(view, service))
 
     return [
         task
         for task in view.tasks()
-        if task.job_iteration is not None and app_of(task.service_spec.labels) == app
+        if app_of(task.service_spec.labels) == app
         if not has_stopped(view, task) and is_to_stop(task)
     ]
 

@@ -14,6 +14,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
+from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion
 from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
@@ -140,7 +141,7 @@ def _services_on_node(event: Event, view: View) -> Iterable[str]:
     return dict.fromkeys(task.service_id for task in tasks)
 
 
-@on_change_of(AppVersion, ServiceUptime, ReplicatedVolume)
+@on_change_of(AppVersion, ServiceUptime, SpecJournal, ReplicatedVolume)
 def _unattended_services(event: Event, view: View) -> Iterable[str]:
     """Wake the services on unattended nodes, which may turn out to be servers."""
     del event

@@ -476,6 +476,17 @@ async def daemons_crash_under_a_seed_without_a_restart_policy(owner: Owner) -> N
 
 
 @history()
+async def app_is_restored_during_a_migration_job(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    file = released(file, "web", depends_on={"db": STARTED, "migrate": COMPLETED})
+    owner.meanwhile(owner.deploy({**file, "migrate": replace(MIGRATION, work=90)}))
+    await owner.sees_work_by("migrate", release=1)
+    await owner.restore("--no-backup")
+    await owner.status()
+
+
+@history()
 async def cron_job_fails(owner: Owner) -> None:
     await owner.deploy({"job": replace(JOB, is_cron=True, restart="", flaw=Flaw.CRASHES)})
     await owner.sees(lambda: owner.story.runs)

@@ -16,6 +16,7 @@ def check(story: Story) -> Iterator[Failure]:
     jobs = [run for run in story.runs if run.program.kind is Kind.JOB]
     yield from _at_once(story, jobs)
     yield from _each_minute(story, jobs)
+    yield from _under_a_restore(story, jobs)
     yield from _after_giving_up(story, jobs)
     yield from _dependencies(story)
     yield from _emptied_databases(story)
@@ -48,6 +49,19 @@ def _each_minute(story: Story, jobs: list[Run]) -> Iterator[Failure]:
             if counts[run.service, minute] == 3 + len(story.changes(60 * minute, run.began)):
                 kind = "failed-cron-run-repeats" if run.exit_code else "cron-run-repeats"
                 yield Failure(4, kind, run.began, f"{run} is one run too many in its minute")
+
+
+def _under_a_restore(story: Story, jobs: list[Run]) -> Iterator[Failure]:
+    """A job that ran when a restore began has ended before the data is replaced."""
+    for command in story.commands_of("restore"):
+        restored = (v.created for v in story.volumes if v.restored is not None)
+        swaps = [time for time in restored if command.began < time < command.ended]
+        for run in (run for run in jobs if swaps and run.runs_at(command.began)):
+            is_known_job = story.ever(run.service, run.began, lambda s: s.is_cron or s.migrates)
+            is_reachable = not story.has_broken_node(command.began, min(swaps))
+            if is_known_job and is_reachable and run.runs_at(min(swaps)):
+                sentence = f"`{command}` replaces the data under {run}"
+                yield Failure(4, "restore-under-a-job", min(swaps), sentence)
 
 
 def _after_giving_up(story: Story, jobs: list[Run]) -> Iterator[Failure]:

@@ -98,6 +98,15 @@ async def test_cron_job_that_comes_due_runs_once_after_the_restore(apps) -> None
 
 
 @simulated
+async def test_undecided_service_is_stopped_only_if_it_is_named_like_a_job(apps) -> None:
+    client = after("app", "data", "started")
+    await backed_up(apps, migrate=client, mailer=client)
+    assert "restart afterwards: shop_mailer." in await effects(apps)
+    assert (await apps.restore()).error == ""
+    assert (len(live_tasks(apps, "migrate")), len(live_tasks(apps, "mailer"))) == (0, 1)
+
+
+@simulated
 async def test_one_off_task_is_removed(apps) -> None:
     await backed_up(apps, web="app")
     run = await runs(apps.cluster).create(RunRequest(service="web", detach=True))
