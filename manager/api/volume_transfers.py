@@ -6,9 +6,12 @@ from msgspec.structs import replace
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.engine.containers import ContainerHandlers
+from manager.apps.services.service_risks import migration_risks
 from manager.backup.volume_restore import running_jobs
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.operations.lookup import find_node
+from manager.orchestration.scheduler.volume_holds import users_of
+from manager.orchestration.services.first_start_records import restoring
 from manager.state.keyed_changes import insert
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
@@ -74,10 +77,13 @@ class VolumeTransferHandlers:
             changes = () if call.flag("check") else (insert(hold), *stops)
             status = volume_moves.status_of(view, hold)
             times = (stop_time(view, job.spec).total_seconds() for job in jobs)
+            users = (t for node in hold.nodes for t in users_of(view, hold.volumes, node))
+            migrations = (risk.message for risk in migration_risks(view, users))
+            about_jobs = (t for job in jobs for t in running_jobs.about_stop(view, job))
             status = replace(
                 status,
                 stop_seconds=max((status.stop_seconds, *times)),
-                warnings=tuple(t for job in jobs for t in running_jobs.about_stop(view, job)),
+                warnings=(*migrations, *about_jobs),
             )
             return Group(changes, f"volume {', '.join(hold.volumes)} held"), status
 
@@ -115,7 +121,11 @@ class VolumeTransferHandlers:
     async def finish(self, call: Call) -> web.StreamResponse:
         def decide() -> tuple[Group, None]:
             hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
-            return volume_moves.finish(self._memory, hold, self._backend.clock.now()), None
+            now = self._backend.clock.now()
+            group = volume_moves.finish(self._memory, hold, now)
+            is_restore = hold.source is None and hold.target is not None
+            forgotten = restoring(self._memory, hold.volumes, now) if is_restore else ()
+            return replace(group, changes=(*group.changes, *forgotten)), None
 
         await self._write(decide)
         return call.empty()

@@ -90,7 +90,9 @@ def describe_interruption(
     where = f" on {node.name}" if node is not None else ""
     title = f"the first start of {entry.service} was interrupted"
     event = f"Its task{where} was ended before it was ready"
-    if not entry.is_interrupted:
+    if entry.has_exited:
+        event = f"Its task{where} exited before it was ready, and init scripts run only once"
+    elif not entry.is_interrupted:
         title = f"the first start of {entry.service} may have been interrupted"
         event = f"Its task{where} was not ready yet when that node stopped responding"
     reason = (
@@ -105,9 +107,9 @@ def describe_interruption(
 def _how_to_redo(view: View, app: str, entry: Migration, now: datetime) -> str:
     if entry.is_import and not entry.restore and all(map(_is_one_volume, entry.data)):
         return (
-            f"To redo it, run `shoal app stop {app}` and `shoal volume rm"
-            f" {' '.join(entry.data)}`, which deletes all data in"
-            f" {'it' if len(entry.data) == 1 else 'them'}, and deploy again"
+            f"To redo an import, run `shoal app stop {app}` and `shoal volume rm"
+            f" {' '.join(entry.data)}`, which deletes all data there, and deploy again. If"
+            " there was earlier data that you need, restore a backup instead"
         )
     redo = (
         f"To redo it, restore a backup from before {utc_text(entry.began_at)}, if `shoal app"

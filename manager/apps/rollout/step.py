@@ -22,6 +22,7 @@ from manager.apps.rollout.takers import Takers
 from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
 from manager.orchestration.updates.rollback_target import earlier_working_spec
+from manager.state.lifecycle.first_starts import has_migrating_canary
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
@@ -203,6 +204,8 @@ class _Pass:
         for name, service in self.services.items() if failed else ():
             is_deferred = name in self._deferred and service.phase is Phase.WAITING
             is_unpromoted = service.holds and service.awaits_canary
+            if is_unpromoted and has_migrating_canary(self._view, name):
+                continue  # it is skipped once its canary is ready
             if failed and (is_deferred or is_unpromoted) and not service.is_done:
                 service.skip(Why.NOT_PROMOTED(failed.name).text)
         if failed and all(map(self._is_unwritten, self._holding)):

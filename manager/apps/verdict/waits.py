@@ -135,6 +135,8 @@ def _wait_for_node(view: View, node: Node) -> Wait:
 
 
 def _advice_on_migration(view: View, task: Task, migration: Migration) -> str:
+    if parse_cause(task.status.err).kind in (Why.VOLUME_HELD, Why.WAITS_FOR_TASK):
+        return ""  # a restore, a move or a stop ends by itself
     node, app = view.node(migration.node), app_of(task.service_spec.labels)
     way_on = "Give it a node on which it can run"
     if node is not None and node.spec.availability != Availability.ACTIVE:

@@ -70,7 +70,7 @@ def canaries(view: View) -> Iterable[str]:
     return [record.service_id for record in view.all_keyed(Canary)]
 
 
-@on_change_of(Canary, AppRollout, Service)
+@on_change_of(Canary, AppRollout, Service, Migrations)
 def canary(event: Event, view: View) -> Iterable[str]:
     """Wake the canaries of the app in which something has changed."""
     match event.before or event.object:
@@ -78,6 +78,8 @@ def canary(event: Event, view: View) -> Iterable[str]:
             pass
         case Service(spec=spec):
             app = app_of(spec.labels)
+        case Migrations(id=key):
+            app = key.partition("/")[2]
         case _:
             return ()
     return [record.service_id for record in view.all_keyed(Canary) if record.app == app]

@@ -24,6 +24,7 @@ from manager.state.lifecycle.first_starts import (
     finished_migrations,
     migrations_of,
     new_migrations,
+    writes_to,
 )
 from manager.state.lifecycle.service_data import has_data
 from manager.state.lifecycle.waiting_replicas import is_absent
@@ -115,6 +116,15 @@ def accepting(
     entries = migrations_of(view, app)
     kept = [e for e in entries if not (e.is_interrupted and e.service in services)]
     return _recording(view, app, kept, now)
+
+
+def restoring(view: View, volumes: Collection[str], now: datetime) -> tuple[Change, ...]:
+    """Return the changes that forget the starts on volumes that were restored on their own."""
+    changes: tuple[Change, ...] = ()
+    for record in view.all_keyed(Migrations):
+        kept = [entry for entry in record.begun if not writes_to(entry, volumes)]
+        changes += _recording(view, record.id.partition("/")[2], kept, now)
+    return changes
 
 
 def _recording(

@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
+from manager.state.lifecycle.first_starts import has_migrating_canary
 from manager.state.view import View, is_stopped
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
@@ -48,7 +49,7 @@ def _ended(view: View, canary: Canary, service: Service, now: datetime) -> Canar
             return in_phase(canary, CanaryPhase.ROLLED_BACK, now, "its update was rolled back")
         if why and is_written:  # the update goes on without the candidate
             return in_phase(canary, CanaryPhase.PROMOTED, now)
-    if why := why or _why_hold_is_over(view, canary):
+    if why := why or _why_hold_is_over(view, canary, service):
         return in_phase(canary, CanaryPhase.ABORTED, now, why)
     if (deadline := _deadline(view, canary)) is not None and now >= deadline:
         return in_phase(canary, CanaryPhase.ROLLED_BACK, now, "it had no result in time")
@@ -79,9 +80,11 @@ def _why_superseded(view: View, canary: Canary, service: Service) -> str:
     return ""
 
 
-def _why_hold_is_over(view: View, canary: Canary) -> str:
+def _why_hold_is_over(view: View, canary: Canary, service: Service) -> str:
     """The services of a hold are promoted together, so one failure ends it."""
     if canary.mode is CanaryMode.AUTOMATIC or canary.phase is CanaryPhase.PROMOTING:
+        return ""
+    if has_migrating_canary(view, service.spec.name):
         return ""
     others = (other for other in view.all_keyed(Canary) if other.rollout == canary.rollout)
     return "another canary of the app has failed" if any(o.has_failed for o in others) else ""

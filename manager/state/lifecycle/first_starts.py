@@ -32,12 +32,14 @@ from shoal.model.objects import Service, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
 from shoal.model.volumes.local_volumes import may_be_same
 from shoal.model.volumes.locations import NodeVolumes
 
 _NOT_READY = (Why.SLOW_START, *CLOSED_PORTS)
+_INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
 _KILLED = (137, 143)
 """The exit codes after SIGKILL and SIGTERM, as from the kernel or `docker stop`."""
 
@@ -107,6 +109,12 @@ def migrating_tasks(view: View, services: Iterable[Service]) -> list[Task]:
         for task in _with_canary(view, service)
         if may_be_migrating(view, task)
     ]
+
+
+def has_migrating_canary(view: View, name: str) -> bool:
+    """Whether a service's canary may be migrating. Another's failure must not end it."""
+    tasks = migrating_tasks(view, filter(None, [view.service_named(name)]))
+    return any(is_candidate(task.service_spec.labels) for task in tasks)
 
 
 def _with_canary(view: View, service: Service) -> Iterator[Task]:
@@ -210,13 +218,40 @@ def _with_task(view: View, entry: Migration) -> Migration | None:
             entry = replace(entry, is_unconfirmed=False)
         elif task is None or task.ended or (task.wanted and not _is_silent(view, entry.node)):
             return None
+    if task is None and entry.has_exited and not entry.is_interrupted:
+        return None
     if task is not None and not entry.is_interrupted:
         if ended_by_itself(task) and not _was_killed(task):
-            return None
+            return _after_exit(view, entry, task)
         if task.wanted and not task.ended:
             return entry if entry.is_unconfirmed or _is_awaited(task) else None
     is_settled = entry.is_settled or _is_settled(view, entry)
     return replace(entry, is_interrupted=True, is_settled=is_settled)
+
+
+def _after_exit(view: View, entry: Migration, task: Task) -> Migration | None:
+    """An exit counts as an interruption only if a database then skips its init scripts.
+
+    The official images run those only on an empty volume. So after a script has failed, the
+    same spec gets ready with half of the data.
+    """
+    if not (entry.is_import and _has_init_scripts(task)) or start_error(task):
+        return None
+    ready = [
+        other
+        for other in view.tasks_of_service(task.service_id)
+        if _is_ready(other) and _place(view, other) == entry.place
+    ]
+    if any(other.spec != task.spec for other in ready):
+        return None
+    return replace(entry, has_exited=True, is_settled=True, is_interrupted=bool(ready))
+
+
+def _has_init_scripts(task: Task) -> bool:
+    container = task.spec.container_spec or ContainerSpec()
+    files = (config.file.name for config in container.configs if config.file is not None)
+    paths = (*files, *(mount.target for mount in container.mounts))
+    return any(path.startswith(_INIT_SCRIPTS) for path in paths)
 
 
 def _has_run(task: Task) -> bool:
@@ -250,12 +285,12 @@ def _is_settled(view: View, entry: Migration) -> bool:
 def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
     """Return None if the data was restored or removed."""
     run, restored = _last_restore(view, app)
-    if run != entry.restore and _overlap(restored, entry.data):
+    if run != entry.restore and writes_to(entry, restored):
         return None
     reports = [known.report for known in view.all_keyed(NodeVolumes)]
     names = [volume.name for volume in view.all_keyed(ReplicatedVolume)]
     names += (name for report in reports for name in (*report.local, *report.other))
-    if _overlap(names, entry.data):
+    if writes_to(entry, names):
         return replace(entry, is_reported=True)
     is_gone = entry.is_reported and all(
         not name.startswith("/") and all(report.lacks(name) for report in reports)
@@ -272,9 +307,9 @@ def _last_restore(view: View, app: str) -> tuple[str, list[str]]:
     return restore.run if volumes else "", volumes
 
 
-def _overlap(names: Iterable[str], data: Iterable[str]) -> bool:
-    wanted = list(data)
-    return any(may_be_same(name, other) for name in names for other in wanted)
+def writes_to(entry: Migration, volumes: Iterable[str]) -> bool:
+    """Whether one of these volumes has data that the start may have changed."""
+    return any(may_be_same(volume, name) for volume in volumes for name in entry.data)
 
 
 def _on_present_data(view: View, app: str) -> list[Migration]:
@@ -291,7 +326,8 @@ def interruptions(view: View, app: str) -> list[Migration]:
     """Return each service's first start that was interrupted, or whose node is silent."""
     found: dict[str, Migration] = {}
     for entry in _on_present_data(view, app):
-        if not entry.is_unconfirmed and (entry.is_interrupted or _is_silent(view, entry.node)):
+        is_in_doubt = not entry.has_exited and _is_silent(view, entry.node)
+        if not entry.is_unconfirmed and (entry.is_interrupted or is_in_doubt):
             found.setdefault(entry.service, entry)
     return list(found.values())
 

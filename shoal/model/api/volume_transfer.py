@@ -81,7 +81,7 @@ class HoldStatus(FullJSON, frozen=True, kw_only=True):
 
     `stop_seconds`: how long the tasks that still use the volumes may take to stop.
     `waits_for`: with the flag `reboots`, the reboot that must end before a move can begin.
-    `warnings`: the jobs that the new hold stops.
+    `warnings`: the jobs and migrations that the new hold stops.
     """
 
     id: str

@@ -51,7 +51,8 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         restore: the `AppRestore.run` that had last replaced the app's data at that time.
         is_unconfirmed: the node was lost before it could report the start.
         is_reported: nodes have listed a volume of `data`, so its absence means its removal.
-        is_interrupted: the task was stopped, killed or lost.
+        has_exited: the task has init scripts, and has ended by itself.
+        is_interrupted: the task was stopped, killed or lost; or its scripts were then skipped.
         is_settled: the service has been ready or has exited since the interruption.
     """
 
@@ -67,6 +68,7 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     restore: str = ""
     is_unconfirmed: bool = False
     is_reported: bool = False
+    has_exited: bool = False
     is_interrupted: bool = False
     is_settled: bool = False
 

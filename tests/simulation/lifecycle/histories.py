@@ -427,6 +427,34 @@ async def daemons_crash_during_a_migration(owner: Owner) -> None:
     await owner.status()
 
 
+@history()
+async def preview_fails_beside_a_migration(owner: Owner) -> None:
+    admin = replace(WEB, image="admin", domain="admin.test")
+    await owner.deploy(file := {**_with_migrating_server(), "admin": admin})
+    file = released(released(file, "web", work=15), "admin", start=4, flaw=Flaw.CRASHES)
+    await owner.deploy(file, "--preview")
+
+
+@history()
+async def preview_fails_while_its_dependency_migrates(owner: Owner) -> None:
+    api = replace(API, work=1, database="db", has_check=True)
+    file = with_backend(with_backend(SITE, "web", "api", api), "api", "db", DATABASE)
+    await owner.deploy(file := changed(file, "web", depends_on={"api": STARTED}))
+    file = released(released(file, "api", work=15), "web", start=4, flaw=Flaw.CRASHES)
+    await owner.deploy(file, "--preview")
+    await asyncio.sleep(15)
+
+
+@history()
+async def restore_during_a_migration(owner: Owner) -> None:
+    await owner.deploy(WIKI)
+    await owner.back_up()
+    owner.meanwhile(owner.deploy(released(WIKI, "web", work=10)))
+    await owner.sees_work_by("web", release=2)
+    await owner.restore()
+    assert not (await owner.status()).says("interrupted")
+
+
 # -- rule 4
 
 

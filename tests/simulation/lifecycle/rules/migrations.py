@@ -33,7 +33,9 @@ def _ended_silently(story: Story, _volume: Volume, work: Work) -> Iterator[Failu
     run = work.by
     if not work.was_cut_off or story.faults_in(run.began, run.ended):
         return
-    later = story.commands_of(*RELEASES, "restart", "stop", "drain", "scale", until=run.ended)
+    later = story.commands_of(
+        *RELEASES, "restart", "stop", "drain", "scale", "restore", until=run.ended
+    )
     later = [
         c for c in later if c.began > run.began and (c.verb != "drain" or c.target == run.node)
     ]

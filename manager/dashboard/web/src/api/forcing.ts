@@ -1,4 +1,6 @@
-import { ApiError, call } from "@/api/client";
+import { ApiError, call, get, path } from "@/api/client";
+import type { RiskyChange } from "@/api/wire/api.apps.services";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 
 const NEEDS_FORCE = /^this (.*); to do it anyway, add force=1$/;
 
@@ -12,4 +14,17 @@ export async function callAsking(method: string, route: string, body?: unknown):
     if (!confirm(`This ${effect}. Continue?`)) throw new Error("Cancelled. The deploy continues.");
     return call(method, `${route}${route.includes("?") ? "&" : "?"}force=1`, body);
   }
+}
+
+/** Fails unless the user agrees to end the tasks that may be migrating data, if there are any. */
+export function confirmMigrations(risks: RiskyChange[]): void {
+  const warnings = risks.filter(({ Kind }) => Kind === "migration-ended").map(({ Message }) => `${Message}.`);
+  if (warnings.length && !confirm(`${warnings.join("\n")}\nContinue?`))
+    throw new Error("Cancelled. Nothing was changed.");
+}
+
+/** The same before a change that ends all tasks of a service, as scaling it to 0 would. */
+export async function confirmEnd({ ID, App, Mode }: ServiceRow): Promise<void> {
+  if (App && Mode === "replicated")
+    confirmMigrations(await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`));
 }

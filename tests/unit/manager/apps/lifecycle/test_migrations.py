@@ -34,6 +34,7 @@ from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leader
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, stop
 
 RISK = "may be importing or migrating data, and ending its task"
+INIT_SCRIPT = "/docker-entrypoint-initdb.d/import.sql"
 RUNNING = TaskStatus(state=TaskState.RUNNING)
 
 
@@ -291,6 +292,35 @@ def test_exit_is_rolled_back_and_only_a_kill_leaves_a_notice(code, is_interrupte
         )
         assert (await command).failures[0].rolled_back
         assert bool(interrupted(shop)) is is_interrupted
+
+    run()
+
+
+@pytest.mark.parametrize(
+    ("target", "is_corrected", "is_interrupted"),
+    [(INIT_SCRIPT, False, True), (INIT_SCRIPT, True, False), ("/etc/db.conf", False, False)],
+    ids=["skipped script", "correction", "no script"],
+)
+def test_database_that_is_ready_after_an_exit_has_skipped_its_init_scripts(
+    target, is_corrected, is_interrupted
+):
+    def document(**more):
+        db = {"image": "hung", "configs": [{"source": "file", "target": target}], **more}
+        return with_data(db) | {"configs": {"file": {"content": "SELECT 1"}}}
+
+    @checked
+    async def run(shop):
+        command = await begin(shop, document())
+        [task] = tasks(shop, "db", "hung")
+        shop.start_fault = lambda _: RUNNING
+        await shop.report(
+            task, TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (3)")
+        )
+        if is_corrected:
+            command = shop.deploy(document(environment={"PASSWORD": "1"}))
+        assert (await command).succeeded
+        assert ("init scripts run only once" in shop.notices) is is_interrupted
+        assert bool(shop.memory.all_keyed(Migrations)) is is_interrupted
 
     run()
 

@@ -71,8 +71,14 @@ function Effects({ name }: { name: string }) {
         KeptVolumes = [],
         VolumeNotes = {},
         SourceNote,
+        Warnings = [],
       }) => (
         <>
+          {Warnings.map((warning) => (
+            <Notice key={warning} tone="bad">
+              <span>{withCode(warning)}.</span>
+            </Notice>
+          ))}
           <p>This deletes the app with its domains, and cannot be undone:</p>
           <ul>
             {Services.length > 0 && (

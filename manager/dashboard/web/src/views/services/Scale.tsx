@@ -34,7 +34,7 @@ export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: s
 
 function Fields({ service: { ID, Desired, Scaling } }: { service: ServiceRow }) {
   const [replicas, setReplicas] = useState(Desired);
-  const risks = useGet<RiskyChange[]>(replicas > Desired ? risksPath(ID, replicas) : null).data ?? [];
+  const risks = useGet<RiskyChange[]>(replicas !== Desired ? risksPath(ID, replicas) : null).data ?? [];
   return (
     <>
       <Field label="Replicas" hint="Set to 0 to stop the service without removing it.">

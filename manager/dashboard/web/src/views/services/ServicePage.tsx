@@ -1,6 +1,6 @@
 import { useMemo } from "preact/hooks";
 import { path, remove } from "@/api/client";
-import { callAsking } from "@/api/forcing";
+import { callAsking, confirmEnd } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName, plural } from "@/format";
@@ -136,7 +136,11 @@ function Actions({ service }: { service: ServiceRow }) {
             <LostDomains service={service} />
           </>
         }
-        run={() => remove(path`/services/${ID}`).then(() => navigate(link("services")))}
+        run={async () => {
+          await confirmEnd(service);
+          await remove(path`/services/${ID}`);
+          navigate(link("services"));
+        }}
       />
     </>
   );

@@ -2,6 +2,8 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo } from "preact/hooks";
 import { readLines, request } from "@/api/client";
+import { confirmMigrations } from "@/api/forcing";
+import type { RiskyChange } from "@/api/wire/api.apps.services";
 import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps.deploys";
 import { Store, useStore } from "@/store";
 import { ActionButton, type ActionProps, Badge, Notice, toast } from "@/ui";
@@ -18,16 +20,26 @@ type Accept = (verdict: Verdict) => string | undefined;
 const NOTHING: Seen = { steps: {}, notes: [] };
 
 export class Changes extends Store<Seen> {
-  /** Returns the verdict's summary. Fails unless the verdict reports success, or `accept` takes it. */
-  async send(method: string, route: string, body: unknown, accept?: Accept): Promise<string> {
+  /**
+   * Returns the verdict's summary. Fails unless the verdict reports success, or `accept` takes it.
+   * With `asks`, the manager first names the risks, and the user must agree to end a migration.
+   */
+  async send(method: string, route: string, body: unknown, accept?: Accept, asks = false): Promise<string> {
     let verdict: Verdict | undefined;
-    await readLines<DeployEvent>(await request(method, route, body), (event) => {
+    const risks: RiskyChange[] = [];
+    const sent = asks ? { ...(body as object), Confirmed: [] } : body;
+    await readLines<DeployEvent>(await request(method, route, sent), (event) => {
+      risks.push(...(event.Unconfirmed ?? []));
       const { Progress: step, Notice: note } = event;
       const { steps, notes } = this.value;
       if (step) this.set({ notes, steps: { ...steps, [`${step.Kind} ${step.Name}`]: step } });
       if (note) this.set({ steps, notes: [...new Set([...notes, note])] });
       verdict ??= event.Verdict ?? undefined;
     });
+    if (asks && risks.length) {
+      confirmMigrations(risks);
+      return this.send(method, route, body, accept);
+    }
     if (!verdict)
       throw new Error(
         "The connection to the manager was lost. A deploy that has begun goes on, and the app's page shows it. If it shows none, try again.",
@@ -92,7 +104,7 @@ export function ChangeButton({ route, body, confirm, onEnd, accept, ...button }:
   const changes = useChanges();
   const run = async (fields: FormData) => {
     changes.set(NOTHING);
-    toast(await changes.send("POST", route, await body(fields), accept).finally(onEnd));
+    toast(await changes.send("POST", route, await body(fields), accept, true).finally(onEnd));
   };
   const dialog = (
     <>
