@@ -11,10 +11,12 @@ MANAGER = Path(__file__).parents[2] / "manager"
 TRANSITIONS = "orchestration/slots/transitions.py"
 OTHER_WRITERS = {
     "backup/cluster_restore/adoption.py": "copies what agents know, and gives up ended tasks",
+    "orchestration/services/one_shots.py": "raises RUNNING to COMPLETE for a job's tasks",
     "dispatcher/assignments/builder.py": "copies the desired state into an assignment",
 }
 """The modules that may set a desired state of SHUTDOWN, although they stop nothing."""
 CAUSES_WITHOUT_SUCCESSOR = {
+    "apps/rollout/service_stops.py": "the deploy has given up a job that has not started",
     "backup/cluster_restore/conflicts.py": "a scale-down to the backup's replicas",
     "backup/volume_restore/restore_start.py": "a restore restarts the clients of its data",
     "orchestration/nodes/constraint_enforcer.py": "the node no longer suits the task",
@@ -26,6 +28,7 @@ CAUSES_WITHOUT_SUCCESSOR = {
     "orchestration/services/global_mode.py": "a drain, or the node no longer suits the service",
     "orchestration/services/job_modes.py": "the job's run is over or superseded",
     "orchestration/services/one_off_tasks.py": "a command cannot move, as it would run twice",
+    "orchestration/services/one_shots.py": "the slot's task has exited with 0",
     "orchestration/services/replicated_mode.py": "a scale-down",
     "orchestration/services/rolling_update.py": "a drain, for a replica that an update excuses",
     "orchestration/services/service_removal.py": "the service was removed",

@@ -21,7 +21,7 @@ OTHERS = {
         "apps/commands/removal.py:_recreations",
         "apps/plan/canary/candidate.py:candidate_spec",
         "apps/plan/canary/planning.py:_check_room",
-        "apps/plan/dry_run.py:_without_pauses",
+        "apps/plan/dry_run.py:without_pauses",
         "apps/plan/order/change.py:updated",
         "apps/plan/order/planning.py:update_downtime",
         "apps/rollout/stored_steps.py:_steps",

@@ -21,7 +21,14 @@ from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.reserved_room import reservation
 from manager.orchestration.scheduler.sidecars import sidecar_slots
 from manager.orchestration.scheduler.swaps import Swap, WaitingSlot, find_swap
-from manager.orchestration.slots.transitions import Order, can_keep, release, remove, successor
+from manager.orchestration.slots.transitions import (
+    Order,
+    can_keep,
+    may_release,
+    release,
+    remove,
+    successor,
+)
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import slot_key_of, stopping, unreachable
@@ -101,7 +108,7 @@ class _Replacements:
             return None
         make = self._makers[new.service_id]
         turns = self._turns.setdefault(new.service_id, Turns(make))
-        if not (make.has_passed(end_of_delay(new, self._now)) and turns.take(new)):
+        if not may_release(make, new, turns):
             return None
         if new.status.state is TaskState.PENDING:
             return WaitingSlot(old, new)

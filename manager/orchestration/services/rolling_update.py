@@ -16,7 +16,6 @@ an entry whose task was never created is dropped later.
 from collections.abc import Container, Sequence
 from datetime import datetime
 from functools import partial
-from itertools import islice
 
 import msgspec
 
@@ -349,11 +348,10 @@ class _Step:
                 UpdatedSlot(task=t.id, begun_at=self._now) for t in retries if not t.ended
             )
         in_turn = turns.apply and bool(self._waiting.tasks)
-        begun = (
+        groups = [
             update_slot(self._make, tasks, at_once=self._is_at_once, in_turn=in_turn)
-            for _, tasks in ranked
-        )
-        groups = list(islice(filter(None, begun), max(room, 0)))
+            for _, tasks in ranked[: max(room, 0)]
+        ]
         created = (TaskID(group.changes[-1].object.id) for group in groups)
         slots += (UpdatedSlot(task=task, begun_at=self._now) for task in created)
         return tuple(slots), groups

@@ -20,6 +20,7 @@ from manager.orchestration.tasks.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.tasks.update_rules import starts_first
+from manager.state.lifecycle.job_runs import is_unattended_run
 from manager.state.serving import awaits_successor
 from manager.state.slot_marks import is_replacing_at_once, kept_predecessor, stands_by
 from manager.state.view import View, creation_order
@@ -92,6 +93,12 @@ class Lost(Slot, frozen=True):
     rest: Slot
 
 
+class Unattended(Slot, frozen=True):
+    """An app's job has a run on a down node whose host answers. It may still be working."""
+
+    run: Task
+
+
 class Returned(Slot, frozen=True):
     """The node of `old` is back while `new` starts. `old` may only appear to be running."""
 
@@ -109,6 +116,8 @@ def slot_of(
     living = [task for task in tasks if task.wanted and not task.ended]
     if len(living) == 1 and is_running(view, living[0]):  # as most slots are
         return Steady(living[0], tasks=tasks)
+    if run := next((task for task in living if is_unattended_run(view, task)), None):
+        return Unattended(run, tasks=tasks)
     service = view.service(living[0].service_id) if living else None
     if is_outdated is None:
         is_outdated = OutdatedTasks(view, service).includes if service else lambda _: False

@@ -5,24 +5,28 @@ keeps, and `fill` for each that it adds. The updater calls `update_slot` for the
 has chosen. `start_held_tasks` is a decider of its own, which runs after both.
 
     state        cause or event             what happens
-    Empty        vacancy                    a new task
-    Ended        crash, ill health          a new task with the present spec after the restart
-                                            delay. If the restart policy allows none, the slot
-                                            is finished
+    Empty        its service wants it       a new task, unless the slot is finished
+    Ended        crash, ill health          a new task after the restart delay. If the restart
+                                            policy allows none, the slot is finished
     Starting     update, or a move          it stops, and a new task follows
                  it is held, and is due     it starts, once the old task has stopped
     Steady       update, or a move          a successor, in the order below
                  its successor has failed   it runs on. Another successor follows after the
                                             restart delay, if the restart policy allows it
     Preparing    `new` is prepared          `old` stops, and the slot is Starting
+                 `new` finds no node        `old` runs on, unless updates need each other's
+                                            room and all fit then (`scheduler.replacements`)
     Overlapping  `new` runs                 `old` is surplus
+                 `new` finds no node        `old` runs on. An app's update becomes Preparing if
+                                            `new` fits in the place of `old`
     StandingBy   `new` has run for 4 s      `old` stops. If `new` ends first, it serves again
     Lost         it has no successor        a successor. `old` is surplus once that runs
+    Unattended   anything, even a drain     nothing, until the host is silent or Shoal is back
     Returned     2 s after the return       `new` stops
     any          a surplus task             it stops
 
-A move is a drain, a rebalance, or the first part of a shutdown. It ignores the restart policy.
-When the running task of a slot stops:
+A move is a drain, a rebalance, or the first part of a shutdown. Neither a move nor a lost node
+asks the restart policy. When the running task of a slot stops:
 
     cause                 start-first service   stop-first service, or one with local volumes
     update                when `new` runs       when `new` is prepared
@@ -32,17 +36,20 @@ When the running task of a slot stops:
     lost node             when `new` runs       when `new` runs, or its volumes get a new node
     stop, scale-down      at once               at once
 
-So a task whose successor finds no node or image runs on, unless the table says "at once". The
-scheduler releases a task early if its successor fits only in its place. At the end of a
-shutdown, and when a node or volume no longer suits a task, other deciders call `stop`.
+So a task whose successor finds no node or image runs on, unless the table says "at once". At
+the end of a shutdown, and when a node or volume no longer suits a task, other deciders call
+`stop`.
 
-Three things delay a transition. In an app, a drain, a stop-first move for a shutdown, and the
-rest of an update on an activated node wait for a turn (`turns`). `holds` lists the slots that
-get no new task for now. And an app's unhealthy task is only stopped, by its agent, if a
-successor can start (`restarts.unhealthy_members`).
+Apps have these further rules:
 
-While an update's new task may be migrating data, the service's other new tasks are held until
-it is ready. The successor of a crashed or lost old task then has the old spec.
+* A drain, a stop-first move for a shutdown, and the rest of an update on an activated node
+  replace only as many slots at a time as an update does (`turns`).
+* An unhealthy task is stopped, by its agent, only if a successor can start. Otherwise it runs
+  on, and the slot stays Steady (`restarts.unhealthy_members`).
+* A job's new task is held until the run before it has ended.
+* While an update's new task may be migrating data, the service's other new tasks are held until
+  it is ready. The successor of a crashed or lost old task then has the old spec. In all other
+  cases a new task has the service's present spec, even if its update is paused.
 """
 
 from collections.abc import Iterable, Sequence
@@ -51,7 +58,6 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
-from manager.orchestration.slots.holds import Cause, is_held
 from manager.orchestration.slots.states import (
     Ended,
     Lost,
@@ -60,6 +66,7 @@ from manager.orchestration.slots.states import (
     StandingBy,
     Starting,
     Steady,
+    Unattended,
     is_running,
     slot_of,
 )
@@ -113,6 +120,17 @@ _UPDATED = "replaced by an update"
 _AT_ONCE = timedelta()
 
 
+class Cause(Enum):
+    """Why a live task gets a successor."""
+
+    UPDATE = auto()
+    DRAIN = auto()
+    SHUTDOWN = auto()
+    REBALANCE = auto()
+    OTHER_MOVE = auto()
+    """Its node is gone or cannot start it, or it is a sidecar that follows its owner."""
+
+
 class Order(Enum):
     """When a task stops that gets a successor."""
 
@@ -156,7 +174,7 @@ def _is_at_rest(view: View, tasks: Sequence[Task]) -> bool:
 
 def _transition(make: TaskMaker, slot: Slot, turns: Turns) -> Group:
     match slot:
-        case Lost() if is_held(make, slot, Cause.LOST_NODE):
+        case Unattended():
             return Group(())
         case Lost(old, rest) if not _has_successor(make, old, rest):
             return _replace_lost(make, old, rest)
@@ -268,8 +286,6 @@ def _stop_with_reason(make: TaskMaker, tasks: Iterable[Task], other: str) -> tup
 def fill(make: TaskMaker, key: SlotKey, tasks: Sequence[Task], reason: str) -> list[Group]:
     """Give an empty slot a task, which starts when the slot's last task has stopped."""
     view, service = make.view, make.service
-    if is_held(make, slot_of(view, tasks), Cause.VACANCY):
-        return []
     # A request that arrives just after the service fell asleep need not wait for the old task.
     overlaps = may_sleep(view, service) and moves_start_first(service.spec)
     created = make.create(key, make.predecessor(tasks), start_first=overlaps, reason=reason)
@@ -281,16 +297,13 @@ def fill(make: TaskMaker, key: SlotKey, tasks: Sequence[Task], reason: str) -> l
 
 def update_slot(
     make: TaskMaker, tasks: Sequence[Task], *, at_once: bool, in_turn: bool
-) -> Group | None:
-    """Begin a slot's update; None if the slot is held. The last change creates the new task.
+) -> Group:
+    """Begin a slot's update. The last change creates the new task.
 
     `in_turn`: other slots have left the update to wait for a node. This one may do so too, and
     then they must not all start when that node returns.
     """
     view, key = make.view, slot_key_of(tasks[0])
-    slot = slot_of(view, tasks, make.is_outdated)
-    if is_held(make, slot, Cause.UPDATE):
-        return None
     wanted = [task for task in tasks if task.wanted]
     unreported: Sequence[Task] = ()
     if running := [task for task in wanted if task.status.state is TaskState.RUNNING]:
@@ -317,6 +330,13 @@ def update_slot(
     )
 
 
+def may_release(make: TaskMaker, new: Task, turns: Turns) -> bool:
+    """Whether `new` could start once its old task has stopped. If so, it takes its turn."""
+    if awaited_migration(make.view, new) is not None:
+        return False
+    return make.has_passed(end_of_delay(new, make.now)) and turns.take(new)
+
+
 def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
     """Stop the task that was kept while `new` was prepared. `new` starts after its end."""
     released = Update(replace(new, start_after=make.now, updated_at=make.now))
@@ -331,8 +351,6 @@ def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
         overlaps = starts_first(make.view, make.service, slot_key_of(old))
         delay = _restart_delay(make, slot, failed)
         if delay is not None and (overlaps or is_prepared_first(failed)):
-            if is_held(make, slot, Cause.UPDATE):
-                return Group(())
             order = Order.START_FIRST if overlaps else Order.PREPARE_FIRST
             changes += (successor(make, old, order, _restart_reason(failed), delay),)
     return Group(changes, "finish the replacement of a task")
@@ -362,8 +380,6 @@ def _restart(make: TaskMaker, slot: Slot) -> Group:
     last = max(ended, key=lambda task: (not make.is_outdated(task), creation_order(task)))
     changes: tuple[Change, ...] = _give_up_ended(make, slot)
     if (delay := _restart_delay(make, slot, last)) is not None:
-        if is_held(make, slot, Cause.CRASH):
-            return Group(())
         # The delay throttles crash loops, so it is skipped after a reboot.
         has_rebooted = ended_with_host(last.status.err) and last.created_at + delay <= make.now
         if has_rebooted or ended_with_owner(last) or _is_on_drained_node(view, last):
@@ -443,8 +459,6 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     view = make.view
     old = max(leaving, key=lambda task: (is_running(view, task), creation_order(task)))
     cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
-    if is_held(make, slot, cause):
-        return Group(())
     order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
     # A shutdown has little time, so it takes turns only where they prevent downtime.
     takes_turns = cause is Cause.DRAIN or (
@@ -482,14 +496,14 @@ def _awaits_turn_to_leave(make: TaskMaker, task: Task, turns: Turns) -> bool:
 
 def _cause_of_move(view: View, task: Task) -> Cause:
     if unreachable(view, task):
-        return Cause.LOST_NODE
+        return Cause.OTHER_MOVE
     if not task.moves:
-        return Cause.DRAIN if _is_on_drained_node(view, task) else Cause.MOVE
+        return Cause.DRAIN if _is_on_drained_node(view, task) else Cause.OTHER_MOVE
     if parse_cause(task.moves).kind is Why.SHUTTING_DOWN:
         return Cause.SHUTDOWN
     record = view.keyed(TaskMoves, task.service_id)
     is_rebalanced = record and record.move and record.move.reason == task.moves
-    return Cause.REBALANCE if is_rebalanced else Cause.MOVE
+    return Cause.REBALANCE if is_rebalanced else Cause.OTHER_MOVE
 
 
 # -- lost node ----
@@ -547,31 +561,35 @@ def start_held_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Deci
 
 
 def _held_step(make: TaskMaker, task: Task, turns: Turns) -> Group | None:
+    """Release the task's predecessor, or else start the task, unless something is awaited.
+
+    A task that has already failed awaits only its delay. Its "start" lets `_restart` see it.
+    """
     view = make.view
-    if not task.ended and awaited_migration(view, task) is not None:
-        return None
-    if not task.ended and (old := kept_predecessor(view, task)) is not None:
-        if not (
-            _is_prepared(make, old, task) and make.has_passed(end_of_delay(task, make.now))
-        ):
+    if not task.ended:
+        if awaited_migration(view, task) or awaited_run(view, task):
             return None
-        if not turns.take(task):
+        if (old := kept_predecessor(view, task)) is not None:
+            return _release_if_due(make, old, task, turns)
+        if _awaits_writer(view, task):
             return None
-        return Group(
-            release(make, old, task),
-            reason="its successor is prepared",
-            unchanged_objects=(make.service.id,),
-            unchanged_statuses=(task.id,),
-        )
-    if not task.ended and (_awaits_writer(view, task) or awaited_run(view, task)):
-        return None
-    if not make.has_passed(_earliest_start(make, task)):
-        return None
-    if _awaits_turn_to_overlap(make, task, turns):
+    is_due = make.has_passed(_earliest_start(make, task))
+    if not is_due or _awaits_turn_to_overlap(make, task, turns):
         return None
     state = final_desired_state(task.job_iteration is not None)
     started = Update(replace(task, desired_state=state, updated_at=make.now))
     return Group((started,), "its time to start has come")
+
+
+def _release_if_due(make: TaskMaker, old: Task, new: Task, turns: Turns) -> Group | None:
+    if not (_is_prepared(make, old, new) and may_release(make, new, turns)):
+        return None
+    return Group(
+        release(make, old, new),
+        reason="its successor is prepared",
+        unchanged_objects=(make.service.id,),
+        unchanged_statuses=(new.id,),
+    )
 
 
 def _is_prepared(make: TaskMaker, old: Task, new: Task) -> bool:
