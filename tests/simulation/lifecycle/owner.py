@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from math import inf
 
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from tests.polling import until
 from tests.simulation import faults
@@ -254,6 +254,7 @@ class Owner:
         try:
             yield terminal
         except ClusterError as error:
+            command.is_unanswered = isinstance(error, Unavailable)
             terminal.exit(1, str(error))
         if command.exit_code is None:
             terminal.exit(0)

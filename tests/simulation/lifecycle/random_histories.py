@@ -127,6 +127,8 @@ def _first_file(rng: random.Random) -> File:
             file = {**file, "seed": replace(SEED, restart=rng.choice(("no", "")))}
     if maybe(0.2):
         file = {**file, "worker": replace(WORKER, replicas=rng.choice((1, 2)))}
+    elif maybe(0.1):
+        file = {**file, "worker": replace(WORKER, replicas=3, restart="", recycles=20)}
     if maybe(0.15):
         report = replace(JOB, is_cron=True, restart="", work=rng.choice((2, 2, 25, 70)))
         file = {**file, "report": report}

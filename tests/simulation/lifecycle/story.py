@@ -62,6 +62,7 @@ class Command:
         file: of a deploy or promotion; of a rollback, that of the version that it names.
         dry_run: the notices of `--dry-run` just before it, if the owner asked for those.
         result: its last words: the summary, and the failures or the error.
+        is_unanswered: it has ended because the cluster was unavailable.
         rolled_back: the services of which it says that they were rolled back.
         connections_before, connections: as tried by the running programs at its start and end.
     """
@@ -77,6 +78,7 @@ class Command:
     exit_code: int | None = None
     result: str = ""
     is_held: bool = False
+    is_unanswered: bool = False
     rolled_back: tuple[str, ...] = ()
     connections_before: Sequence[Connection] = ()
     connections: Sequence[Connection] = ()

@@ -9,6 +9,7 @@ from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import Canary, CanaryPhase, is_candidate
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
@@ -82,6 +83,9 @@ class Canaries:
             canary = truth.view.keyed(Canary, task.service_id)
             if service is None or canary is None or canary.phase not in _UNDECIDED:
                 continue
+            restore = truth.view.keyed(AppRestore, app_of(service.spec.labels))
+            if restore is not None and not restore.has_ended:
+                continue  # it restarts the clients of the restored services
             is_current = image_of(task.service_spec) == image_of(service.spec)
             is_own_doing = service.spec_version != canary.spec_version or service.update
             if is_current and not (is_own_doing or is_stopped(truth.view, service)):

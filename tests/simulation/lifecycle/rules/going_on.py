@@ -34,6 +34,8 @@ def check(story: Story) -> Iterator[Failure]:
 def _may_fail(story: Story, command: Command) -> bool:
     if command.verb == "deploy" or story.meets_restore(command):
         return True
+    if command.is_unanswered and story.faults_in(command.began, command.ended):
+        return True  # a restore does not repeat its first requests while no manager leads
     if command.verb not in _NOTHING_TO_DO:
         return False
     may_meet_mistake = command.lines and not all(map(is_sound, story.files(command.began)))

@@ -200,7 +200,8 @@ def _task_cannot_leave_its_node(outage: Outage) -> bool:
     is_pinned = story.ever(outage.lost, began, lambda s: s.volume or s.node)
     has_nowhere_to_go = len(story.closed_nodes(began, began)) == story.nodes
     is_single = outage.stops_first and len(runs) <= 1
-    is_affected = any(run.node in drained for run in runs)
+    young = [run for run in story.runs_of(outage.lost) if began - PAUSE < run.listened < began]
+    is_affected = any(run.node in drained for run in (*runs, *young))
     return is_affected and (is_pinned or has_nowhere_to_go or is_single)
 
 
