@@ -19,11 +19,11 @@ _OVERLAP = " during a command"
 
 
 def tell(name: str, *, has_store: bool) -> bool:
-    """Print a history; return whether it has only known failures."""
+    """Print a history; return whether it has no failure."""
     outcome = play(random_history(int(name)) if name.isdigit() else HISTORIES[name])
     print(f"history {name}\n{outcome.report(has_store=has_store)}")
     print("trace", hashlib.sha256(outcome.report(has_store=True).encode()).hexdigest())
-    return not outcome.unknown
+    return not outcome.failures
 
 
 def _steps(story: Story) -> Iterator[str]:
@@ -36,7 +36,7 @@ def _steps(story: Story) -> Iterator[str]:
 
 
 def search(first: int, minutes: float) -> bool:
-    """Print each failure that is not known, with its seed; return whether there was none."""
+    """Print each failure with its seed; return whether there was none."""
     began, seed, kinds, failed = time.monotonic(), first, Counter[str](), 0
     steps = Counter[str]()
     while time.monotonic() < began + 60 * minutes:
@@ -44,18 +44,18 @@ def search(first: int, minutes: float) -> bool:
             outcome = play(random_history(seed))
             kinds.update(outcome.kinds)
             steps.update(_steps(outcome.story))
-            unknown = list(map(str, outcome.unknown))
+            texts = list(map(str, outcome.failures))
         except Exception:  # noqa: BLE001 - the search goes on
-            unknown = [traceback.format_exc()]
-        for text in unknown:
+            texts = [traceback.format_exc()]
+        for text in texts:
             print(f"seed {seed}: {text}", flush=True)
-        seed, failed = seed + 1, failed + bool(unknown)
+        seed, failed = seed + 1, failed + bool(texts)
     for step in sorted(step for step in steps if not step.endswith(_OVERLAP)):
         print(f"{steps[step]:6} times {step}, {steps[step + _OVERLAP]}{_OVERLAP}")
     for kind, count in kinds.most_common():
         print(f"{count:6} seeds with {kind}")
     print(
-        f"seeds {first} to {seed - 1}: {failed} with new failures,"
+        f"seeds {first} to {seed - 1}: {failed} with failures,"
         f" {time.process_time() / 60:.1f} minutes of processor time"
     )
     return not failed

@@ -125,14 +125,16 @@ def _first_file(rng: random.Random) -> File:
             file = changed(file, client, work=2, database="db", has_check=True)
         if maybe(0.2):
             file = {**file, "seed": replace(SEED, restart=rng.choice(("no", "")))}
-    if maybe(0.2):
-        file = {**file, "worker": replace(WORKER, replicas=rng.choice((1, 2)))}
-    elif maybe(0.1):
-        file = {**file, "worker": replace(WORKER, replicas=3, restart="", recycles=20)}
-    if maybe(0.15):
-        report = replace(JOB, is_cron=True, restart="", work=rng.choice((2, 2, 25, 70)))
-        file = {**file, "report": report}
-    return file
+    return {**file, **dict(_background_services(rng))}
+
+
+def _background_services(rng: random.Random) -> Iterator[tuple[str, project.Service]]:
+    if rng.random() < 0.2:
+        yield "worker", replace(WORKER, replicas=rng.choice((1, 2)))
+    elif rng.random() < 0.1:
+        yield "worker", replace(WORKER, replicas=3, restart="", recycles=20)
+    if rng.random() < 0.15:
+        yield "report", replace(JOB, is_cron=True, restart="", work=rng.choice((2, 2, 25, 70)))
 
 
 class _Writer:

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from tests.simulation.components import REAL, Components
-from tests.simulation.lifecycle.known_failures import KNOWN
 from tests.simulation.lifecycle.owner import Owner
 from tests.simulation.lifecycle.rules import (
     exit_zero,
@@ -50,10 +49,6 @@ class Outcome:
     def kinds(self) -> set[str]:
         return {failure.kind for failure in self.failures}
 
-    @property
-    def unknown(self) -> list[Failure]:
-        return [failure for failure in self.failures if failure.kind not in KNOWN]
-
     def report(self, *, has_store: bool = False) -> str:
         """Tell the history. `has_store` adds the changes of the store."""
         events = [(float(at), text) for at, text in (t.split(None, 1) for t in self.trace)]
@@ -61,7 +56,7 @@ class Outcome:
         events += self._visits()
         events += [(f.at, f"FAILURE: rule {f.rule}, {f.kind}") for f in self.failures]
         lines = [f"{at:7.2f}  {text}" for at, text in sorted(events, key=lambda e: e[0])]
-        lines += [f"{'known' if f.kind in KNOWN else 'NEW'}: {f}" for f in self.failures]
+        lines += [f"FAILED: {failure}" for failure in self.failures]
         return "\n".join(lines)
 
     def _visits(self) -> Iterator[tuple[float, str]]:
