@@ -55,7 +55,7 @@ def test_deploy_migrates_an_emptied_database(cluster, tmp_path):
     assert shop.shoal("exec", "shop/db", "cat", "/data/tables").split() == ["users"]
 
 
-def test_deploy_brings_back_a_worker_and_names_a_failing_seed(cluster, tmp_path):
+def test_start_brings_back_a_worker_and_deploy_names_a_failing_seed(cluster, tmp_path):
     work = "until test -e /dev/shm/recycle; do sleep 0.2; done"
     services = {"worker": service(work, deploy={"replicas": 3})}
     mail = app(cluster, tmp_path / "mail", services)
@@ -71,10 +71,12 @@ def test_deploy_brings_back_a_worker_and_names_a_failing_seed(cluster, tmp_path)
     assert "a replica of service worker has exited" in mail.shoal("scale", "mail/worker=4")
     assert replicas() == "replicated 3/4"
 
+    assert "Started mail" in mail.shoal("app", "start", "mail")
+    assert replicas() == "replicated 4/4"
+
     services["seed"] = service("exit 1")
     (mail.folder / "compose.yaml").write_text(json.dumps({"services": services}))
     failed = mail.run(*cluster.shoal, "deploy")
     assert failed.returncode == 1
     assert "`shoal app stop mail/seed`" in failed.stdout
-    assert replicas() == "replicated 4/4"
     assert "keeps repeating seed" in " ".join(mail.run(*cluster.shoal, "status").stdout.split())

@@ -12,7 +12,7 @@ from manager.apps.services.service_specs import as_one_off, named
 from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.dependencies import all_dependencies
-from manager.state.lifecycle.new_data import NewData, new_data
+from manager.state.lifecycle.new_data import NewData, new_data, unused_data
 from manager.state.lifecycle.role_table import (
     Occasion,
     Ruling,
@@ -116,7 +116,9 @@ class Reruns:
             if tasks.completed and not is_dropped:
                 found = ruling(self._view, service, occasion, tasks.completed)
                 if found.tells:
-                    yield exit_notice(service.spec, found, is_partial=bool(tasks.running))
+                    is_added = is_scale and replicas_of(step.spec) > tasks.desired
+                    is_partial = is_added or len(tasks.completed) < tasks.desired
+                    yield exit_notice(service.spec, found, is_partial=is_partial)
 
     def _is_started(self, job: Service) -> bool:
         """Whether the rollout starts the service when it finds it unchanged."""
@@ -155,7 +157,14 @@ class Reruns:
         intent = self._target.intent
         if intent.swap is not None or isinstance(intent, Restore):
             return NewData()
-        return new_data(self._view, (job, *self._services_under(job.spec.name)))
+        services = (job, *self._services_under(job.spec.name))
+        found = new_data(self._view, services)
+        for last in self._versions[-1:] if not found.owners else ():
+            planned = last.services.get(job.spec.name, job.spec)
+            if planned.task_template.force_update > job.spec.task_template.force_update:
+                # That deploy has created the volumes, and failed before the job's turn.
+                return unused_data(self._view, services, last.created_at)
+        return found
 
     def _is_migration(self, job: Service, data: NewData) -> bool:
         """Whether a service awaits the job, and this deploy starts the owners of its data."""

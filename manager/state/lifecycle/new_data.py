@@ -5,10 +5,14 @@ that about host paths, file servers and volume plugins, so their data never coun
 """
 
 from collections.abc import Iterable
+from datetime import datetime
 from typing import NamedTuple
 
+from manager.state.lifecycle.service_data import has_data
 from manager.state.view import View, adopted_volumes
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import mounts_in
 from shoal.model.formats.wording import first_names
 from shoal.model.nodes.plugins import is_volume_plugin
@@ -49,6 +53,21 @@ def new_data(view: View, services: Iterable[Service]) -> NewData:
         if any(are_new):
             owners.append(service)
     return NewData(tuple(owners), is_all=bool(owners) and not has_old_data)
+
+
+def unused_data(view: View, services: Iterable[Service], since: datetime) -> NewData:
+    """Return the services with data, if all got new data that no ready task has had yet.
+
+    A restore `since` that time has replaced it.
+    """
+    owners = tuple(service for service in services if has_data(view, service))
+    app = app_of(owners[0].spec.labels) if owners else ""
+    record, restore = view.keyed(FirstStarts, app), view.keyed(AppRestore, app)
+    if record is None or (restore and max(restore.created_at, restore.updated_at) >= since):
+        return NewData()
+    starts = (record.services.get(owner.spec.name) for owner in owners)
+    is_unused = all(start is not None and start.has_new_data for start in starts)
+    return NewData(owners, is_all=True) if is_unused else NewData()
 
 
 def _is_new(view: View, service: Service, storage: Storage) -> bool:

@@ -1,11 +1,15 @@
 """Finished jobs whose data was removed, renamed or restored."""
 
+import asyncio
+
 import pytest
 
 from shoal.model.api.volume_backups import RestoreRequest
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.states import TaskState
 from tests.unit.manager.api.manager_api import HOSTNAMES
 from tests.unit.manager.apps.app_cluster import after
+from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.lifecycle.test_one_shots import states, task_states
 from tests.unit.manager.apps.lifecycle.test_unhealthy_tasks import CRASH
 from tests.unit.manager.apps.test_stop_and_start import start, stop, tasks
@@ -63,6 +67,28 @@ async def test_service_stays_stopped_if_its_migration_fails_on_the_emptied_datab
     apps.cluster.start_fault = lambda _: None
     assert (await apps.cluster.deploy(shop())).succeeded
     assert (runs(apps), states(apps.cluster)["web"]) == (2, "running")
+
+
+@pytest.mark.parametrize("was_ready", [False, True])
+def test_next_deploy_runs_the_migration_if_the_emptied_database_has_failed(was_ready):
+    @simulated
+    async def run(apps):
+        cluster = apps.cluster
+        await report_abilities(apps.manager, OWN_CAPABILITIES)
+        await deployed_and_emptied(apps, shop())
+        cluster.start_fault = lambda task: (
+            CRASH if task.service_spec.name == "shop_db" else None
+        )
+        assert not (await cluster.deploy(shop())).succeeded
+        await apps.disks.put(apps.home("shop_db"), "shop_db", "")
+        cluster.start_fault = lambda _: None
+        if was_ready:  # the owner may have filled it
+            await asyncio.sleep(120)
+        assert (await cluster.deploy(shop())).succeeded
+        assert runs(apps) == (1 if was_ready else 2)
+        assert ("`shoal run shop/migrate`" in cluster.notices) is was_ready
+
+    run()
 
 
 @simulated
