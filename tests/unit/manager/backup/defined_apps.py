@@ -20,6 +20,7 @@ from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.errors import FailedPrecondition
 from tests.controllers import run_controller
+from tests.doubles.backup_storage import Repository, Storage
 from tests.integration.compose.settings_app import SettingsApp
 from tests.polling import until
 from tests.simulation.virtual_time import VirtualClock, virtual_test
@@ -48,7 +49,7 @@ FILES = {"key.txt": "s3cret of the project"}
 WEB = "services: {web: {image: shop-web}}"
 
 
-class AppsRepository(base.Repository):
+class AppsRepository(Repository):
     def __init__(self) -> None:
         super().__init__()
         self.location = f"/backups/apps/{id(self)}"
@@ -78,7 +79,7 @@ class AppsRepository(base.Repository):
         return [content for s, content in self.saved.values() if s.tags["kind"] == kind]
 
 
-class Place(base.Storage):
+class Place(Storage):
     def __init__(self) -> None:
         super().__init__()
         self.apps = defaultdict(AppsRepository)
