@@ -187,6 +187,8 @@ def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> 
         return replace(updated, state=state, timestamp=now, err=outcome.error)
     is_by_hand = state is TaskState.COMPLETE and outcome.container.was_stopped_by_hand
     message = Why.STOPPED_BY_HAND().text if is_by_hand else effect.done
+    if state is TaskState.RUNNING and outcome.container.lacks_ports:
+        message = Why.STARTED_WITHOUT_PORTS().text
     return replace(updated, state=state, timestamp=now, message=message, err="")
 
 

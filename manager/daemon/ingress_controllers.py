@@ -23,9 +23,12 @@ OF_BACKENDS: tuple[Controller[ManagerParts], ...] = (
     Controller(
         "listening ports",
         Scope.LEADER,
-        lambda m, c: ListeningPortsFinder(m.memory, c.commit, m.env.ask_agent).reconcile,
+        lambda m, c: (
+            ListeningPortsFinder(m.memory, c.commit, m.env.ask_agent, c.events).reconcile
+        ),
         woken_by=(Task, AppRollout),
         only_if=affects_listening_ports,
+        collects_events=True,
         batch_seconds=0.02,
     ),
     Controller(

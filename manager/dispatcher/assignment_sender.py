@@ -37,6 +37,7 @@ from proto.convert import to_message
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.model.apps.change_order import RolloutOrder
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
@@ -44,6 +45,7 @@ from shoal.model.defaults import heartbeat_interval, ingress_ports
 from shoal.model.git.grants import GitGrants
 from shoal.model.ids import NetworkID, NodeID
 from shoal.model.objects import Cluster, Network, Node, Service, ServiceVersion, Task
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
 
 _log = structlog.get_logger(__name__)
@@ -157,9 +159,10 @@ class AssignmentSender:
                 self._on_cluster(event)
             case Network() as network if network.spec.ingress:
                 self._on_cluster(event)
-            case ListeningPorts() as record:
-                for service in self._memory.services_of_app(record.id.partition("/")[2]):
-                    self._wake_starting(service)
+            case ListeningPorts() | RolloutOrder() as record:
+                self._wake_starting_of_app(record.id.partition("/")[2])
+            case AppRollout() as rollout if self._memory.keyed(RolloutOrder, rollout.app):
+                self._wake_starting_of_app(rollout.app)  # they may wait for added sidecars
             case GitGrants():  # tasks carry its logins
                 self._wake_all()
             case _:
@@ -213,6 +216,10 @@ class AssignmentSender:
             self._wake_starting(event.object)
             return
         self._shared = None
+
+    def _wake_starting_of_app(self, app: str) -> None:
+        for service in self._memory.services_of_app(app):
+            self._wake_starting(service)
 
     def _wake_starting(self, service: Service) -> None:
         """Wake the nodes of the tasks whose routed or expected ports may have changed."""

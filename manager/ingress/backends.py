@@ -4,7 +4,9 @@ from collections.abc import Iterable
 
 import msgspec
 from msgspec import field
+from msgspec.structs import replace
 
+from manager.ingress.added_sidecars import awaited_sidecars, sidecar_seconds
 from manager.ingress.handover import possible_specs, takes_route
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.tasks.slots import comparable_template
@@ -146,12 +148,20 @@ def is_routed(view: View, task: Task) -> bool:
 
 
 def routed_ports(view: View, task: Task) -> RoutedPorts | None:
-    """Return the ports that a task must open to count as running; None if none."""
+    """Return the ports and sidecars that a task needs to count as running; None if none."""
     is_starting = task.wanted and task.status.state < TaskState.RUNNING
     service = view.service(task.service_id) if is_starting else None
     if service is None or is_job(service.spec):
         return None
-    service = route_owner(view, service)
+    ports = _own_ports(view, route_owner(view, service), task)
+    if not (sidecars := awaited_sidecars(view, service, task)):
+        return ports
+    # COMPAT(peer 0.6): An agent before 0.7 does not wait for sidecars.
+    seconds = sidecar_seconds(view, service)
+    return replace(ports or RoutedPorts(), sidecars=sidecars, sidecars_within=seconds)
+
+
+def _own_ports(view: View, service: Service, task: Task) -> RoutedPorts | None:
     if not (ports := route_ports(view, service, task)):
         expected = expected_ports(view, service, task)
         return expected if expected and expected.expected else _any_port(task) or expected

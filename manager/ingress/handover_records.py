@@ -15,6 +15,7 @@ from manager.ingress.handover import (
     routes_in_effect,
     targets_of,
 )
+from manager.state.kept_networks import shares_name
 from manager.state.keyed_changes import delete, put
 from manager.state.view import View
 from manager.store.commit import Commit
@@ -111,7 +112,9 @@ class _HandoverPlan:
         wanted = {name: targets_of(routes_of(spec)) for name, spec in specs.items()}
         dropped = {*orphans, *(present.keys() - specs.keys())}
         routed = (name for name in dropped if self._own.get(name) or wanted.get(name))
-        self.orphans = tuple(sorted(routed))
+        remaining = [specs[name] for name in specs.keys() - dropped]
+        renamed = (n for n in dropped & present.keys() if shares_name(present[n], remaining))
+        self.orphans = tuple(sorted({*routed, *renamed}))
         record = app_routes(view, app)
         taken = {target for name in wanted.keys() - dropped for target in wanted[name]}
         earlier = set(record.lost if record else ())
@@ -193,7 +196,9 @@ def _storing(
     """Return the change that stores the record with these handovers and only their labels."""
     if not (handovers or record.orphans):
         return delete(view, AppRoutes, app_name(record))
-    used = sorted({h.kept for one in handovers for h in one.holders if h.kept is not None})
+    used = sorted(
+        {h.kept for handover in handovers for h in handover.holders if h.kept is not None}
+    )
 
     def renumbered(holder: RouteHolder) -> RouteHolder:
         return holder if holder.kept is None else replace(holder, kept=used.index(holder.kept))
@@ -206,6 +211,15 @@ def _storing(
         labels=tuple(record.labels[position] for position in used),
     )
     return (put(view, record),)
+
+
+def regaining_routes(view: View, app: str, service: str) -> tuple[Change, ...]:
+    """Return the change that gives a restored service the routes which it had lost."""
+    record = app_routes(view, app)
+    if record is None or all(name != service for name, _ in record.lost):
+        return ()
+    lost = tuple(claim for claim in record.lost if claim[0] != service)
+    return (put(view, replace(record, lost=lost)),)
 
 
 def has_handovers(view: View) -> bool:

@@ -23,6 +23,7 @@ from shoal.model.changes import Change, Event
 from shoal.model.defaults import endpoint_of, protocol_of
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
+from shoal.model.sidecars import network_owner
 from shoal.model.states import TaskState
 
 _ASK_SECONDS = 2.0
@@ -41,27 +42,41 @@ def affects_listening_ports(event: Event, view: View) -> bool:
     )
 
 
-class ListeningPortsFinder:
-    """Maintains `ListeningPorts`."""
+def _app_of_event(event: Event) -> str:
+    changed = event.object
+    if isinstance(changed, Task):
+        return app_of(changed.service_spec.labels)
+    return changed.id.partition("/")[2]
 
-    def __init__(self, view: View, commit: Commit, ask_agent: AskAgent) -> None:
+
+class ListeningPortsFinder:
+    """Maintains `ListeningPorts`: at first of all apps, and then of those in `events`."""
+
+    def __init__(
+        self, view: View, commit: Commit, ask_agent: AskAgent, events: list[Event]
+    ) -> None:
         self._view = view
         self._commit = commit
         self._queries = NodeQueries(ask_agent, _ASK_SECONDS)
+        self._events = events
+        self._apps = {app_of(service.spec.labels) for service in view.services()} - {""}
+        self._apps |= {record.id.partition("/")[2] for record in view.all_keyed(ListeningPorts)}
 
     async def reconcile(self) -> None:
-        asked = [(s, old) for s in self._view.services() if (old := self._old_task(s))]
+        self._apps.update(map(_app_of_event, self._events))
+        self._events.clear()
+        apps = sorted(self._apps)
+        services = (service for app in apps for service in self._view.services_of_app(app))
+        asked = [(service, old) for service in services if (old := self._old_task(service))]
         answers = await run_by_key((s.spec.name, self._listening(s, old)) for s, old in asked)
-        apps = {app_of(service.spec.labels) for service, _ in asked}
-        apps |= {record.id.partition("/")[2] for record in self._view.all_keyed(ListeningPorts)}
         await self._commit.write_decided(
-            "listening ports",
-            lambda: [c for app in sorted(apps) for c in self._changes(app, answers)],
+            "listening ports", lambda: [c for app in apps for c in self._changes(app, answers)]
         )
+        self._apps.clear()
 
     def _old_task(self, service: Service) -> Task | None:
         view = self._view
-        for task in view.tasks_of_service(service.id) if app_of(service.spec.labels) else ():
+        for task in view.tasks_of_service(service.id):
             if (old := task_to_ask(view, service, task)) and not route_ports(
                 view, service, task
             ):
@@ -73,6 +88,7 @@ class ListeningPortsFinder:
         ports = None
         if old.node_id is not None and old.status.container is not None:
             path = LISTENING_PORTS.path(id=old.status.container.container_id)
+            path += "?own=1" if network_owner(service.spec) else ""
             # COMPAT(peer 0.6): An agent before 0.7 answers 404.
             ports = await self._queries.read_or_none(old.node_id, path, tuple[int, ...])
         known = listening_of(self._view, service.spec)

@@ -99,7 +99,7 @@ class _TableWriter:
         view = self._view
         if (record := app_routes(view, app)) is None:
             return
-        takers = (taker.service for one in record.handovers for taker in one.takers)
+        takers = (taker.service for handover in record.handovers for taker in handover.takers)
         self._http.used.update(s.id for s in filter(None, map(view.service_named, takers)))
         rollout = view.keyed(AppRollout, app)
         has_failed = rollout and rollout.result and not rollout.result.succeeded

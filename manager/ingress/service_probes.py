@@ -71,9 +71,10 @@ async def probe_service(view: View, clock: Clock, service: Service) -> list[Prob
     """Probe all URLs and ports, after waiting for a changed route to take effect."""
     app = app_of(service.spec.labels)
     changes = [  # another service's change can hand a route over
-        one.updated_at
-        for one in (service, *(view.services_of_app(app) if app else ()))
-        if one.previous_spec is not None and routes_of(one.previous_spec) != routes_of(one.spec)
+        member.updated_at
+        for member in (service, *(view.services_of_app(app) if app else ()))
+        if member.previous_spec is not None
+        and routes_of(member.previous_spec) != routes_of(member.spec)
     ]
     if changes:
         age = (clock.now() - max(changes)).total_seconds()

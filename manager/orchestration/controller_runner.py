@@ -12,13 +12,14 @@ Changes do not shorten a backoff, so a failing controller cannot wake itself int
 import asyncio
 import itertools
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from enum import Enum, auto
 from typing import Generic, TypeVar
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.state.view import View
 from manager.store.commit import Commit
@@ -29,6 +30,7 @@ from shoal.common.aio.background_loops import in_own_task
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.model.backups.take_over import PendingTakeOver
+from shoal.model.changes import Event
 from shoal.model.errors import ClusterError
 from shoal.model.ids import IdSource
 from shoal.model.objects import Object
@@ -62,6 +64,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
         build: creates the controller and returns its `reconcile`.
         woken_by: the kinds of objects whose changes trigger a run.
         only_if: filters the changes that trigger a run. Must be fast and must not raise.
+        collects_events: those changes are added to `Context.events`, which it has to empty.
         batch_seconds: the delay between a change and the run, so that changes share a run.
         start_after: the delay before the first run.
         can_wait: its first run in a term is expensive and not urgent; see `STAGGER_SECONDS`.
@@ -77,6 +80,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
     build: Callable[[Parts, "Context"], Reconcile]
     woken_by: tuple[type[Object], ...] = ()
     only_if: ChangeFilter | None = None
+    collects_events: bool = False
     batch_seconds: float = 0.0
     start_after: float = 0.0
     can_wait: bool = False
@@ -95,12 +99,14 @@ class Context(Struct, frozen=True):
         jobs: runs slow work in the background.
         is_active: False once this manager knows that the controller's epoch has ended.
         leader_silence: how many seconds the previous leader had been unresponsive.
+        events: the changes that have triggered a run, if its row has `collects_events`.
     """
 
     commit: Commit
     jobs: "Jobs"
     is_active: Callable[[], bool]
     leader_silence: float
+    events: list[Event] = []
 
 
 class _Term(Struct, frozen=True):
@@ -163,10 +169,16 @@ class ControllerRunner(Generic[Parts]):
         delay = next(term.delays) if term is not None and row.can_wait else 0.0
         await asyncio.sleep(row.start_after + delay)
         kinds = row.woken_by + ((PendingTakeOver,) if row.pauses else ())
-        with self._memory.woken_by(*kinds, only_if=row.only_if) as woken:
+        events: list[Event] = []
+        with (
+            self._memory.woken_by(*kinds, only_if=row.only_if) as woken,
+            _collecting(self._memory, row, events) if row.collects_events else nullcontext(),
+        ):
             async with asyncio.TaskGroup() as group:
                 jobs = Jobs(group, woken, _Failures(row, self._rng))
-                reconcile = self._guarded(row, self._context(term, jobs))
+                reconcile = self._guarded(
+                    row, replace(self._context(term, jobs), events=events)
+                )
                 failures = _Failures(row, self._rng)
                 while True:
                     woken.clear()
@@ -207,6 +219,21 @@ class ControllerRunner(Generic[Parts]):
             return await built() if context.is_active() else row.retry.first
 
         return reconcile
+
+
+@contextmanager
+def _collecting(memory: Memory, row: Controller[Parts], found: list[Event]) -> Iterator[None]:
+    """Add the changes that trigger a controller to `found`."""
+
+    def collect(events: Sequence[Event]) -> None:
+        own = (event for event in events if isinstance(event.object, row.woken_by))
+        found.extend(event for event in own if not row.only_if or row.only_if(event, memory))
+
+    stop_listening = memory.listen(collect)
+    try:
+        yield
+    finally:
+        stop_listening()
 
 
 class Jobs:

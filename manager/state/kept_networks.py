@@ -1,5 +1,7 @@
 """The networks and DNS aliases of a service: those of its spec, and the kept ones. Pure."""
 
+from collections.abc import Iterable
+
 from manager.state.view import View
 from shoal.model.apps.change_order import KeptNetworks, NamesByNetwork
 from shoal.model.apps.versions import app_of
@@ -42,6 +44,16 @@ def missing_in(spec: ServiceSpec, names: NamesByNetwork) -> dict[str, tuple[str,
     return {key: rest for key, rest in missing.items() if rest or key not in own}
 
 
+def shares_name(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> bool:
+    """Whether another service has one of the service's aliases on the same network."""
+    own = aliases_of(spec)
+    return any(
+        not set(own.get(network, ())).isdisjoint(names)
+        for other in others
+        for network, names in aliases_of(other).items()
+    )
+
+
 def has_own_networks(spec: ServiceSpec) -> bool:
     """Whether the service's tasks can join cluster networks."""
     return not (is_on_host_network(spec.task_template) or network_owner(spec))
@@ -70,6 +82,25 @@ def kept_aliases(view: View, service: Service) -> dict[str, tuple[str, ...]]:
         for identity, names in missing_in(service.spec, free).items()
         if (network := view.network(NetworkID(identity))) and not network.pending_delete
     }
+
+
+def is_kept_in_vain(view: View, service: Service) -> bool:
+    """Whether no other service of the app, and none of their tasks, needs what is kept."""
+    kept, own = kept_aliases(view, service), aliases_of(service.spec)
+    name, present = service.spec.name, merged(own, kept)
+    for other in view.services_of_app(app_of(service.spec.labels)):
+        tasks = (task for task in view.tasks_of_service(other.id) if not task.ended)
+        specs = (other.spec, *(task.service_spec for task in tasks))
+        for networks in map(aliases_of, specs if other.id != service.id else ()):
+            if names_on(name, present, networks) - names_on(name, own, networks):
+                return False
+    return True
+
+
+def names_on(name: str, aliases: NamesByNetwork, networks: Iterable[str]) -> set[str]:
+    """Return the DNS names by which a task on these networks reaches the service `name`."""
+    shared = (network for network in networks if network in aliases)
+    return {known.lower() for network in shared for known in (name, *aliases[network])}
 
 
 def kept_networks(view: View, service: Service) -> list[NetworkID]:

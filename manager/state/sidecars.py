@@ -28,10 +28,10 @@ def will_share_namespaces(
     """Whether the service is a sidecar or has one, once its app has the `planned` specs."""
     app = app_of(spec.labels)
     outside = (
-        one.spec for one in view.sidecars_of(spec.name) if app_of(one.spec.labels) != app
+        other.spec for other in view.sidecars_of(spec.name) if app_of(other.spec.labels) != app
     )
     return is_sidecar(spec) or any(
-        spec.name in owner_names(one) for one in (*planned, *outside)
+        spec.name in owner_names(other) for other in (*planned, *outside)
     )
 
 

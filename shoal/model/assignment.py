@@ -41,7 +41,10 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         listens_within: without `ports` or a health check, the seconds to wait for any port.
         expected: the ports that its predecessor listened on, or that it declares. Without a
             health check, the task waits for them for at most `expected_within` seconds.
-        shares_network: another port may be a sidecar's or owner's, and does not end that wait.
+        shares_network: another port may be a sidecar's, and does not end that wait.
+        is_sidecar: only the sockets of its own processes count, also those on loopback.
+        sidecars: its new sidecars that are not ready. After its own ports, the task waits for
+            them for at most `sidecars_within` seconds.
     """
 
     ports: tuple[int, ...] = ()
@@ -52,6 +55,9 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     expected: tuple[int, ...] = ()
     expected_within: int = 0
     shares_network: bool = False
+    is_sidecar: bool = False
+    sidecars: tuple[str, ...] = ()
+    sidecars_within: int = 0
 
 
 class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -253,7 +259,8 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         adopts_volumes: it becomes single as soon as its task reports an anonymous volume.
         members: while `holding`, the services that form a cluster with it, which are not held.
         hostname: of a single task, unless it is a template; it resolves without a task too.
-        is_leaving: its spec has left the network, so clients prefer its other networks.
+        is_leaving: its spec has left the network, or the project has dropped the service. So
+            clients prefer its other networks, and other services that have its names.
     """
 
     network_id: NetworkID

@@ -50,10 +50,12 @@ class Why(Enum):
     NOT_LISTENING = "waiting for port {subject}: the program does not listen yet"
     OTHER_PORT = "waiting for port {subject}: the program listens on other ports {detail}"
     OTHER_ADDRESS = "waiting for port {subject}: the ingress cannot reach the program, {detail}"
+    NO_SIDECAR_YET = "waiting for its new sidecar {subject} to be ready {detail}"
     WAITS_FOR_SHARE = "waits for share {subject}, which {detail}"
     # A task's message, from its agent.
     STARTING = "starting"
     STARTING_PROGRESS = "starting: {detail}"
+    STARTED_WITHOUT_PORTS = "started, but its expected ports are not open"
     WILL_RETRY = "will be tried again: {detail}"
     STOPPED_BY_HAND = "finished after a manual stop or signal"
     # Why the scheduler refuses one node.
@@ -133,7 +135,7 @@ EXITS = (Why.EXITED, Why.EXITED_BECAUSE, Why.INTERRUPTED)
 ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
 HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
 MISSING_IMAGES = (Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
-CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS)
+CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS, Why.NO_SIDECAR_YET)
 COPIES = (Why.IS_COPY, Why.MAY_BE_COPY)
 NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
 """Other tasks use the resources or IP addresses that a task needs."""

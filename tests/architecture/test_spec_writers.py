@@ -23,6 +23,7 @@ OTHERS = {
         "apps/plan/canary/planning.py:_check_room",
         "apps/plan/dry_run.py:without_pauses",
         "apps/plan/order/change.py:updated",
+        "apps/plan/order/planning.py:_as_start_first",
         "apps/plan/order/planning.py:update_downtime",
         "apps/rollout/stored_steps.py:_steps",
         "apps/plan/planner.py:_plan_service",

@@ -74,7 +74,8 @@ def test_edit_and_its_rollback_lose_no_request_unannounced(edit: Edit, runs: Run
         pytest.fail("\n".join(owner.faults), pytrace=False)
 
 
-def test_edits_leave_no_network_that_the_file_has_dropped(runs: Runs) -> None:
+def test_networks_that_the_file_has_dropped_go_with_the_app(runs: Runs) -> None:
+    """Until then they stay without tasks, as with Compose: a service's rollback needs them."""
     wait([run for _, run in runs.values()])
-    left = {name: owner.unused_networks for name, (owner, _) in runs.items()}
+    left = {name: owner.left_networks for name, (owner, _) in runs.items()}
     assert {name: networks for name, networks in left.items() if networks} == {}

@@ -9,7 +9,8 @@ from aiohttp import web
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.network.connections.listening_sockets import open_ports, server_ports, tcp_listeners
+from agent.engine.own_ports import own_ports
+from agent.network.connections.listening_sockets import open_ports, tcp_listeners
 from shoal.common.aio.concurrent import alongside
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.port_tunnel import PortTunnel
@@ -36,8 +37,7 @@ class ForwardHandlers:
         container = self._engine.find(call.parts["id"])
         pid = _running_pid(container)
         if call.flag("own"):
-            pids = await self._engine.runtime.pids(container.id)
-            return call.json((await asyncio.to_thread(server_ports, pids))[:_MAX_LISTED])
+            return call.json((await own_ports(self._engine, container))[:_MAX_LISTED])
         return call.json(sorted(await asyncio.to_thread(open_ports, pid))[:_MAX_LISTED])
 
     @handles(docker_routes.CONTAINER_FORWARD)

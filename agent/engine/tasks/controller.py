@@ -17,6 +17,7 @@ from agent.engine.container import Container
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.creation.container_create import Extras
 from agent.engine.engine import Engine
+from agent.engine.own_ports import own_ports
 from agent.engine.records import MountPoint
 from agent.engine.tasks import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.tasks.crashed_tasks import CrashedTask
@@ -126,7 +127,7 @@ class EngineController:
         self._task = task
         self._owners = sidecars.Owners(engine)
         self._crashes = CrashedTask(engine, self._latest_task, has_manager)
-        self._is_counted = False
+        self._is_counted = self._lacks_ports = False
         self._failure = ""  # why this controller has begun to stop the container
 
     async def prepare(self) -> None:
@@ -172,7 +173,7 @@ class EngineController:
         await self._secrets_and_configs.provide(self._task)
         await self._start_container(container)
         await self._post_start(container)
-        ports = PortWait(self._routed_ports)
+        ports = PortWait(self._routed_ports, partial(own_ports, self._engine, container))
         while _is_running(container):
             await self._check_owners(container)
             health = container.health
@@ -183,6 +184,7 @@ class EngineController:
                 )
                 if await ports.is_over(container, addresses, may_start_slowly=is_slow):
                     self._slow_starts.forget(self._task)
+                    self._lacks_ports = ports.lacks_ports
                     return
                 report_delay(ports.reason)
                 await ports.pause()
@@ -419,6 +421,7 @@ class EngineController:
             pid=state.pid,
             exit_code=None if state.running else state.exit_code,
             was_stopped_by_hand=container.record.stopped_by_hand or container.was_signalled,
+            lacks_ports=self._lacks_ports,
             started_at=state.started_at,
             addresses=(gateway.ipv4,) if gateway is not None else (),
             ports=tuple((p.protocol, p.container_port, p.host_port) for p in ports),

@@ -7,7 +7,7 @@ unless it may be importing or migrating data.
 
 import asyncio
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
@@ -43,24 +43,31 @@ _MAX_NAMED = 8
 
 
 class PortWait:
-    """Waits for a starting task's ports to open; `routed` returns its current ports.
+    """Waits for a starting task's ports to open, and then for its new sidecars.
+
+    `routed` returns its current ports, and `own_ports` those that its own processes have open.
 
     Attributes:
         reason: why it is still waiting; empty during the first seconds.
+        lacks_ports: the time for the expected ports has passed, and none is open.
     """
 
     def __init__(
         self,
         routed: Callable[[], RoutedPorts | None],
+        own_ports: Callable[[], Awaitable[Sequence[int]]],
         now: Callable[[], float] = monotonic,
     ) -> None:
         self._routed = routed
+        self._own_ports = own_ports
         self._now = now
         self._began = now()
         self._first_open = math.inf
+        self._ports_ready_at: float | None = None
         self._shortest_pause = _SHORTEST_PAUSE
         self._accepted: set[int] = set()
         self.reason = ""
+        self.lacks_ports = False
 
     async def pause(self) -> None:
         """Sleep until the next check is due."""
@@ -77,9 +84,32 @@ class PortWait:
         The container must be running, and healthy if it has a check. `addresses` are the task's
         IP addresses; without any, the ingress cannot reach it.
         """
-        routed = self._routed()
-        if routed is None or routed.expected_within:
-            return routed is None or await self._has_expected_ports(container, routed)
+        if (routed := self._routed()) is None:
+            return True
+        if self._ports_ready_at is None:
+            if not await self._has_ports(
+                container, routed, addresses, is_slow=may_start_slowly
+            ):
+                return False
+            if not routed.sidecars:
+                return True
+            self._ports_ready_at = self._now()
+        if not routed.sidecars or self._now() >= self._ports_ready_at + routed.sidecars_within:
+            return True
+        limit = f"(for up to {routed.sidecars_within} s)"
+        self.reason = Why.NO_SIDECAR_YET(", ".join(routed.sidecars[:_MAX_NAMED]), limit).text
+        return False
+
+    async def _has_ports(
+        self,
+        container: Container,
+        routed: RoutedPorts,
+        addresses: Sequence[str],
+        *,
+        is_slow: bool,
+    ) -> bool:
+        if routed.expected_within:
+            return await self._has_expected_ports(container, routed)
         if not (address := routed.host_address or next(iter(addresses), "")):
             return self._now() - self._began >= _EXIT_SECONDS
         ports = {_resolved(port, container) for port in routed.ports} - {0}
@@ -105,7 +135,7 @@ class PortWait:
         port, cause, named = _diagnosis(sorted(closed), listeners)
         message = closed_port_message(port, cause, named[:_MAX_NAMED])
         self.reason = message if age >= _SILENT_SECONDS else ""
-        is_late = age >= _LIMITS[cause] and not may_start_slowly
+        is_late = age >= _LIMITS[cause] and not is_slow
         if not self._gives_up(
             cause, is_late=is_late, in_update=routed.in_update, is_checked=is_checked
         ):
@@ -120,7 +150,10 @@ class PortWait:
         if container.health is not None or (routed.expected and not expected):
             return True
         self._shortest_pause = _LISTING_PAUSE
-        found = await asyncio.to_thread(open_ports, container.state.pid)
+        if routed.is_sidecar:
+            found = set(await self._own_ports())
+        else:
+            found = await asyncio.to_thread(open_ports, container.state.pid)
         found &= lasting_ports(found | expected)
         has_other = not (routed.shares_network or found <= expected)
         if has_other or (expected and expected <= found):
@@ -129,10 +162,13 @@ class PortWait:
             self._first_open = min(self._first_open, self._now())
         if age >= routed.expected_within or self._now() >= self._first_open + _CLOSED_SECONDS:
             _log.info("task runs without its expected ports", container=container.id)
+            self.lacks_ports = bool(expected) and expected.isdisjoint(found)
             return True
-        if expected and age >= _SILENT_SECONDS:
-            limit = f"(for up to {routed.expected_within} s)"
-            self.reason = Why.NOT_LISTENING(f"{min(expected - found)} {limit}").text
+        if age >= _SILENT_SECONDS:
+            port = min(expected - found, default="of any number")
+            self.reason = Why.NOT_LISTENING(
+                f"{port} (for up to {routed.expected_within} s)"
+            ).text
         return False
 
     def _gives_up(

@@ -42,7 +42,7 @@ def tcp_listeners(pid: int) -> list[Listener]:
 def open_ports(pid: int) -> set[int]:
     """Return the TCP ports on which other containers can reach a process's namespace."""
     return lasting_ports(
-        {one.port for one in tcp_listeners(pid) if not one.address.is_loopback}
+        {found.port for found in tcp_listeners(pid) if not found.address.is_loopback}
     )
 
 

@@ -6,6 +6,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.apps.deploys import ask_to_confirm, roll_out
+from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.history.history_store import existing_history
@@ -30,6 +31,7 @@ from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.data_work import ROLLBACK_RUN, rollback_command
 from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.changes import Change
+from shoal.model.errors import ClusterError
 
 
 class DataRollbackHandlers:
@@ -58,11 +60,14 @@ class DataRollbackHandlers:
         if follower := await self._deployer.repeated(app, request.request_id):
             return await roll_out(call, follower, ())
         intent, _ = await self.intent(app, request)
+        early = EarlyNotices(call)
         try:
-            follower = await self._deployer.begin(intent, request.timeout)
+            follower = await self._deployer.begin(intent, request.timeout, early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
-        return await roll_out(call, follower, intent.app.notices)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
+        return await roll_out(call, follower, intent.app.notices, early=early)
 
     async def intent(
         self, app: str, request: DataRollbackRequest

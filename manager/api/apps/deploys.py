@@ -223,17 +223,20 @@ class AppHandlers:
         request = await call.body(UpdateRequest)
         if follower := await deployer.repeated(app, request.request_id):
             return await roll_out(call, follower, ())
+        early = EarlyNotices(call)
         try:
             async with _noting_refusal(deployer, app):
                 intent = await update_intent(
                     backend.operations, backend.ask_agent, app, request
                 )
                 if intent.app.services:
-                    follower = await deployer.begin(intent, request.timeout)
+                    follower = await deployer.begin(intent, request.timeout, early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
         if follower is not None:
-            return await self._deploy(call, follower, intent.app.notices)
+            return await self._deploy(call, follower, intent.app.notices, early=early)
         verdict = await finish_unchanged(backend.operations, intent)
         stream = await call.stream("application/json")
         for notice in intent.app.notices:

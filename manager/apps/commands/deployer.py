@@ -107,6 +107,11 @@ _BATCH_OBJECTS = 200
 Announce = Callable[[str], Awaitable[None]]
 
 
+async def unheard(notice: str) -> None:
+    """Stand in for the client of a change that nobody follows, such as a scheduled update."""
+    del notice
+
+
 class UnconfirmedRisks(Conflict):
     """The client must confirm risky changes first. Nothing was written."""
 
@@ -303,12 +308,12 @@ class Deployer:
         self,
         intent: Deploy | Edit | Rollback | ChangeSettings,
         patience: int,
-        announce: Announce | None = None,
+        announce: Announce = unheard,
     ) -> Follower:
         """Start a deploy: validate it, and store its rollout and all objects but services.
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
-        `announce` gets the notices of downtime before the first write, in the follower's place.
+        `announce` gets the notices of downtime before the first write. The follower has none.
         """
         patience_of(patience)
         if follower := await self.repeated(intent.app.name, intent.request_id):
@@ -321,8 +326,6 @@ class Deployer:
             )
         before, _, plan = await self._write(intent, patience, announce)
         follower = self._follower(plan)
-        if announce is not None:
-            follower.notices = tuple(filterfalse(is_downtime, follower.notices))
         follower.volumes = await asyncio.to_thread(_volume_rows, before, plan)
         return follower
 
@@ -336,7 +339,7 @@ class Deployer:
         return ScaleWatch(self._operations, self._clock, plan, timeout)
 
     async def _write(
-        self, intent: Intent, patience: int, announce: Announce | None = None
+        self, intent: Intent, patience: int, announce: Announce = unheard
     ) -> Planned:
         """Plan and write an intent. Return the plan, with its unconfirmed risks."""
         planned = await self._pipeline.plan(intent)
@@ -349,7 +352,7 @@ class Deployer:
             if risks and intent.confirmed is not None:
                 raise UnconfirmedRisks(risks)
             for notice in filter(is_downtime, warning_notices(plan.warnings)):
-                if announce is not None and notice not in announced:
+                if notice not in announced:
                     self._check_writable(planned.target)
                     announced.add(notice)
                     await announce(notice)
@@ -368,7 +371,7 @@ class Deployer:
             for step in plan.objects
             if step.changes
         )
-        notices = plan.notices_of_rollout
+        notices = tuple(filterfalse(is_downtime, plan.notices_of_rollout))
         app, number = plan.version.app, plan.version.number
         follower = Follower(self._operations, self._ask_agent, app, number, notices, lines)
         follower.has_work = bool(plan.services)

@@ -88,17 +88,17 @@ class Fixes:
         fix = self._intent([service.spec for service in changed])
         if wanted.password:
             sealer = self._operations.sealer
-            logins = {one.spec.name: registry_auth_of(sealer, one) for one in changed}
+            logins = {own.spec.name: registry_auth_of(sealer, own) for own in changed}
             fix = replace(fix, credentials=logins, forced=tuple(logins))
         await self._roll_out(fix)
 
     async def edit(self, change: Decide) -> None:
-        await self._roll_out(self._intent([change(one).spec for one in self._services()]))
+        await self._roll_out(self._intent([change(own).spec for own in self._services()]))
 
     async def restart(self) -> None:
         """Unlike `shoal restart`, it also runs a job again."""
         services = self._services()
-        self._check_deploy([one for one in services if running_canary(self._view, one)])
+        self._check_deploy([own for own in services if running_canary(self._view, own)])
         writer = StartWriter(self._operations, self._clock, self._app)
         for service in services:
             spec = self._changes.restart(service).spec
@@ -123,13 +123,13 @@ class Fixes:
     async def roll_back(self) -> None:
         """End an unfinished update as its failure would. After others, restore the old spec."""
         services, rollout = self._services(), running_rollout(self._view, self._app)
-        previous = {one.id: self._changes.rollback(one).spec for one in services}
+        previous = {own.id: self._changes.rollback(own).spec for own in services}
         for name in (service.spec.name for service in services):
             if rollout and rollout.is_rollback and name in rollout.services:
                 raise Conflict(f"service {name} is being rolled back already")
         self._check_deploy(services)
         states = (UpdateState.UPDATING, UpdateState.PAUSED)
-        for service in (one for one in services if update_state(one) in states):
+        for service in (own for own in services if update_state(own) in states):
             await AppRecords(self._operations, self._clock, self._app).store_history()
             writer = SpecWriter(self._operations, self._clock, self._app)
             await writer.roll_back(service, by_user=True)
@@ -147,7 +147,7 @@ class Fixes:
             spec, _ = await asyncio.to_thread(restored_spec, copy, sealer, old, withheld)
             specs.append(resolved(copy, spec, None))
         fix = replace(self._intent(specs), is_rollback=True)
-        if all(one.action == "keep" for one in (await self._deployer.dry_run(fix)).changes):
+        if all(own.action == "keep" for own in (await self._deployer.dry_run(fix)).changes):
             raise Conflict(
                 f"nothing to roll back: the last change of {specs[0].name} was a restart, or"
                 " one of variables, secrets or domains, which a rollback keeps. Set the earlier"
@@ -174,7 +174,7 @@ class Fixes:
 
     def _check_deploy(self, services: Sequence[Service]) -> None:
         if not self._force:
-            check_deploy_goes_on(self._view, self._app, [one.spec.name for one in services])
+            check_deploy_goes_on(self._view, self._app, [own.spec.name for own in services])
 
     def _intent(self, specs: Sequence[ServiceSpec]) -> Fix:
         """A spec that an earlier version has gets the files of that version."""

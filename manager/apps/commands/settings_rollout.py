@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
-from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.deployer import Announce, Deployer, unheard
 from manager.apps.desired_state.failed_values import judged_history
 from manager.apps.history.history_store import history_changes
 from manager.apps.intents.kinds import ChangeDomains, ChangeSettings
@@ -44,7 +44,7 @@ class SettingsRollout:
         self._rollout: Follower | None = None
         self._is_changed = False
 
-    async def begin(self) -> None:
+    async def begin(self, announce: Announce = unheard) -> None:
         """Write the change, in one transaction with the version that it causes."""
 
         def checked(view: View) -> list[Change]:
@@ -71,7 +71,7 @@ class SettingsRollout:
         if options.no_deploy or not view.services_of_app(self._app):
             await uninterrupted(self._operations.writer.write(only_stored))
         else:
-            self._rollout = await self._deployer.begin(intent, options.timeout)
+            self._rollout = await self._deployer.begin(intent, options.timeout, announce)
 
     async def run(self, send: Send, verify: Verify | None = None, checked: str = "") -> None:
         """Send the rollout's events, and the verdict last.

@@ -15,11 +15,14 @@ from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import unreachable
+from manager.state.kept_networks import is_kept_in_vain
+from manager.state.keyed_changes import delete
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
@@ -73,6 +76,7 @@ class Stop:
         try:
             while self._waiting or self._deadlines:
                 await self._advance(send)
+            await self._operations.writer.write(self._release_networks)
         except ClusterError as failure:
             error = f"{failure}; run the command again to continue"
         if self._late and not error:
@@ -143,6 +147,18 @@ class Stop:
             return Group(()), False
         changes = (*stopping(self._memory, service, self._clock.now()), *kept)
         return Group(changes, "stopped"), True
+
+    def _release_networks(self) -> tuple[Group, None]:
+        """End what an interrupted rollout has kept for old tasks that have now ended."""
+        view = self._memory
+        services = filter(None, (view.service(own.id) for own in self._services.values()))
+        changes = [
+            change
+            for service in services
+            if view.keyed(KeptNetworks, service.id) and is_kept_in_vain(view, service)
+            for change in delete(view, KeptNetworks, service.id)
+        ]
+        return Group(tuple(changes), "stopped"), None
 
     def _keeping_stopped(self, service: Service) -> tuple[Change, ...]:
         """Take over the stop of a restore, which would start the service in its turn."""

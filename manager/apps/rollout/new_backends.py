@@ -8,6 +8,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
 from manager.apps.services.spec_entries import container_of
+from manager.state.kept_networks import shares_name
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from shoal.model.apps.listening_ports import Listening, ListeningPorts
@@ -31,7 +32,7 @@ def adding_backends(view: View, target: Target, plan: DeployPlan) -> tuple[Chang
         spec.name: Listening(
             ports=_declared_ports(target, spec),
             is_new=True,
-            renames=next((old.name for old in dropped if _is_same_program(old, spec)), ""),
+            renames=next((old.name for old in dropped if _succeeds(spec, old)), ""),
         )
         for spec in new
     }
@@ -58,7 +59,10 @@ def _declared_ports(target: Target, spec: ServiceSpec) -> tuple[int, ...]:
     return (IMAGE_PORT,)
 
 
-def _is_same_program(old: ServiceSpec, new: ServiceSpec) -> bool:
+def _succeeds(new: ServiceSpec, old: ServiceSpec) -> bool:
+    """Whether a new service takes over a dropped one's name, or runs the same program."""
+    if shares_name(old, [new]):
+        return True
     before, after = container_of(old), container_of(new)
     is_same_command = (before.command, before.args) == (after.command, after.args)
     return (

@@ -7,7 +7,7 @@ waiting -> watching -> succeeded
  '-> failed (a dependency has, or the write was refused)
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from datetime import timedelta
 from functools import cached_property
 from typing import NamedTuple
@@ -17,39 +17,35 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
+from manager.apps.rollout.order.old_service import has_replaced_old_service
 from manager.apps.rollout.reporting.failures import failed_state, is_job_given_up
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.verdict.verdict import new_watch
-from manager.ingress.handover import route_givers
 from manager.orchestration.tasks.readiness import Readiness, finished_run, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unreachable
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rollback_target import has_working_spec
-from manager.state.lifecycle.frozen_backends import backend_lost_by_update
 from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_healthy
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps.deploys import ServiceFailure
-from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS, is_job, mode_of, update_rule
+from shoal.model.defaults import WAKE_SECONDS, is_job
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
-from shoal.model.objects import Service
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.stored_causes import Why
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.spec_errors import plain_sentence
 
 _AWAITED = {
@@ -130,6 +126,15 @@ class ServiceDecider:
         return self._is_writing or self.phase in (Phase.REMOVING, Phase.WATCHING)
 
     @property
+    def awaits_sidecar(self) -> bool:
+        """Whether one of its new tasks is ready, except for an added sidecar."""
+        tasks = self._view.tasks_of_service(self.service.id) if self.service else ()
+        return bool(self._planned.order.added_sidecars) and any(
+            task.wanted and parse_cause(task.status.err).kind is Why.NO_SIDECAR_YET
+            for task in tasks
+        )
+
+    @property
     def awaits_canary(self) -> bool:
         """Whether its spec may be written only after a canary."""
         is_update = self._stored is not None and self._planned.action is Action.UPDATE
@@ -145,26 +150,24 @@ class ServiceDecider:
         """Ask for an effect, unless it was just tried. Return whether it has succeeded."""
         if effect not in self._tried:
             self._at.writes.append(Write(effect, self.step, self.service, self.failure))
-        return self._has_done(effect)
+        return self.has_done(effect)
 
     def refusal_of(self, effect: Effect) -> str | None:
         """Return why an effect was just refused, if it was."""
         error = self._tried.get(effect)
         return plain_sentence(error) if error is not None else None
 
-    def _has_done(self, effect: Effect) -> bool:
+    def has_done(self, effect: Effect) -> bool:
         return effect in self._tried and self._tried[effect] is None
 
     def take_outcomes(self) -> None:
         """Move on after the writes that were made or refused, by this leader or another."""
         if self.phase in (*UNWRITTEN, Phase.REMOVING) and self._is_written():
             self._begin_watch()
-        elif self.phase is Phase.WAITING and self._has_done(Effect.REMOVE):
+        elif self.phase is Phase.WAITING and self.has_done(Effect.REMOVE):
             self.timers = replace(self.timers, since=self._at.alarm.now)
             self.show("Removing", phase=Phase.REMOVING)
-        elif self.phase is Phase.SUCCEEDED and self._has_released_networks():
-            self._watch_restart()
-        if self.refusal_of(Effect.RESTORE_OLD_MODE) is not None:
+        if self.refusal_of(Effect.RESTORE) is not None:
             self.timers = replace(self.timers, rolls_back_for=None)
         for effect, error in self._tried.items():
             if effect is Effect.BEGIN_CANARY and isinstance(error, _CANARY_OBSTACLES):
@@ -180,7 +183,7 @@ class ServiceDecider:
     def _is_written(self) -> bool:
         uid, service = self._stored and self._stored.uid, self.service
         entries = entries_of(self._view, service) if uid and service else ()
-        return self._has_done(Effect.APPLY) or any(
+        return self.has_done(Effect.APPLY) or any(
             entry.rollout == uid and entry.by is Writer.ROLLOUT and not entry.has_new_data
             for entry in entries
         )
@@ -207,25 +210,6 @@ class ServiceDecider:
                 " unless-stopped"
             )
 
-    def _has_released_networks(self) -> bool:
-        """Whether this leader or an earlier one has ended what the service kept."""
-        if not (self._planned.order.kept and self.service):
-            return self._has_done(Effect.RELEASE_NETWORKS)
-        return self._view.keyed(KeptNetworks, self.service.id) is None
-
-    def _watch_restart(self) -> None:
-        """Watch the service again if it gets new tasks to leave the networks that it kept."""
-        service = self.service
-        if service and service.spec.task_template.force_update != self.timers.restarts:
-            restarts = service.spec.task_template.force_update
-            watch = new_watch(self._view, service, self._at.alarm.now, service.spec_version - 1)
-            self.timers = replace(self.timers, restarts=restarts, watch=watch)
-            self.show("Updating", phase=Phase.WATCHING)
-            self._at.notices.append(
-                f"service {self.name} gets new tasks once more, to leave the networks that it"
-                " kept for the old version of other services"
-            )
-
     def _follow_conversion(self) -> None:
         """Keep watching a service that exited with 0 and was converted to a job."""
         if self.phase is Phase.FAILED or not (self.timers.may_convert and self.service):
@@ -239,7 +223,9 @@ class ServiceDecider:
                 " unless-stopped"
             )
 
-    def prepare(self, others: Peers, running_peers: Container[str]) -> bool:
+    def prepare(
+        self, others: Peers, running_peers: Container[str], awaits_backend: Callable[[], bool]
+    ) -> bool:
         """Wake an unwritten service and run its canary. Return whether it may be written.
 
         A member that is down need not wait for its `running_peers`.
@@ -249,7 +235,7 @@ class ServiceDecider:
             return False
         if self.phase is Phase.WAITING and not self._may_begin(others, running_peers):
             return False
-        if self.phase is Phase.WAITING and self._would_be_cut_off(others):
+        if self.phase is Phase.WAITING and awaits_backend():
             return False
         needed = (others[wait.service] for wait in self._planned.depends_on if wait.required)
         failed = next((other for other in needed if other.failure is not None), None)
@@ -264,44 +250,8 @@ class ServiceDecider:
             self.state = standing.state
             self.timers = replace(self.timers, is_cleared=self.phase is Phase.WAITING)
             is_free = self.phase is Phase.WAITING and self._may_begin(others, running_peers)
-            return is_free and not self._would_be_cut_off(others)
+            return is_free and not awaits_backend()
         return self.phase is Phase.WAITING
-
-    def _replaced(self, others: Peers) -> list[Service]:
-        """Return the services whose work this one's new tasks may take over."""
-        if self.service is not None:
-            is_same = self.is_removal or has_same_tasks(self.service.spec, self.step.spec)
-            return [] if is_same else [self.service]
-        spec = self.step.spec
-        givers = map(
-            self._view.service_named, route_givers(self._view, spec.name, app_of(spec.labels))
-        )
-        dropped = (other.service for other in others.values() if other.is_removal)
-        return [] if self.is_removal else list(filter(None, (*givers, *dropped)))
-
-    def _would_be_cut_off(self, others: Peers) -> bool:
-        """Keep the old tasks while only they can reach a backend. A rollback never waits."""
-        if self._stored is None or self._stored.is_rollback:
-            return False
-        spec, alarm = self.step.spec, self._at.alarm
-        replaced = self._replaced(others)
-        backend = backend_lost_by_update(self._view, replaced, spec) if replaced else None
-        since = (self.timers.cut_off_since or alarm.now) if backend else None
-        self.timers = replace(self.timers, cut_off_since=since)
-        if backend is None or since is None:
-            return False
-        node = backend.node.name
-        cause = f"new tasks cannot reach {short_name(backend.task.service_spec)}"
-        awaited, lack = f"node {node} to respond", f"node {node} does not respond"
-        remedy = "see `shoal node ls`"
-        if backend.node.answered_at is not None or is_restarting(self._view, backend.node):
-            awaited, lack = f"Shoal to run on node {node}", f"Shoal does not run on node {node}"
-            remedy = "an admin can run `systemctl start shoal` there"
-        if alarm.expired(since, self._at.rollout.timeout or update_rule(spec).deadline):
-            self.fail(Trouble(f"{cause} while {lack}; {remedy}"))
-        else:
-            self.wait_for(f"{awaited}, without which {cause}; {remedy}")
-        return True
 
     def _is_waking(self) -> bool:
         """Wake a sleeping service, since a rollback and a canary need an old task.
@@ -392,6 +342,8 @@ class ServiceDecider:
         """
         if other.tasks is None or other.step.spec.name not in owner_names(self.step.spec):
             return False
+        if self.step.spec.name in other.step.order.added_sidecars:
+            return True
         is_up = other.tasks.has_started and all(map(is_healthy, other.tasks.coming))
         gets_new_tasks = other.step.replaces_tasks or other.step.action is Action.RECREATE
         return is_up or (self.step.replaces_tasks and gets_new_tasks)
@@ -459,33 +411,17 @@ class ServiceDecider:
                 self.timers = replace(self.timers, undone_for=reason)
                 self.show("Rolling back", reason, Phase.WATCHING)
 
-    def restore_old_mode(self) -> bool:
-        """Go on undoing a failed change of mode. Return whether the old service is missing."""
-        old, service = self._planned.order.old_spec, self.service
-        if old is None or self.timers.rolls_back_for is None:
-            return False
-        if service is not None and mode_of(service.spec) is mode_of(old):
-            return False
-        self.write(Effect.RESTORE_OLD_MODE)
-        return True
-
-    def _may_restore_old_mode(self) -> bool:
-        """Whether the rollout has removed the old service, and nobody else has stepped in."""
-        if self._planned.order.old_spec is None or self.timers.rolls_back_for is not None:
-            return False
-        if Effect.RESTORE_OLD_MODE in self._tried:
-            return False
-        if self.service is None:
-            return self.phase is Phase.REMOVING
-        is_own = has_same_tasks(self.service.spec, self.step.spec)
-        return is_own and self.phase is Phase.WATCHING
+    def restore(self, cause: Trouble) -> None:
+        """Create the service that the rollout has removed again, and watch it."""
+        self.timers = replace(self.timers, rolls_back_for=cause, watch=None)
+        self.show("Rolling back", cause.message, Phase.WATCHING)
+        self.write(Effect.RESTORE)
 
     def fail(self, trouble: Trouble) -> None:
         """Mark the service as failed, and record the reason and its current state."""
-        if self._may_restore_old_mode():
-            self.timers = replace(self.timers, rolls_back_for=trouble, watch=None)
-            self.show("Rolling back", trouble.message, Phase.WATCHING)
-            self.restore_old_mode()
+        is_first = self.timers.rolls_back_for is None and Effect.RESTORE not in self._tried
+        if is_first and has_replaced_old_service(self.step, self.service, self.phase):
+            self.restore(trouble)
             return
         is_written = not (self.phase is Phase.WAITING or self.awaits_canary)
         if is_written and is_job_given_up(self._view, self.step):

@@ -79,7 +79,9 @@ class ServiceJudge:
             self._at.rollout.policy_of(service),
             timeout=self._at.rollout.timeout,
             awaits_owner=any(
-                o.phase is Phase.WATCHING and not o.meets(Condition.HEALTHY) for o in owners
+                o.phase is Phase.WATCHING
+                and not (o.meets(Condition.HEALTHY) or o.awaits_sidecar)
+                for o in owners
             ),
             room_is_coming=room_is_coming,
             may_all_wait=lambda: self._may_wait_entirely(service),

@@ -74,8 +74,8 @@ class Shell:
                 await writer.remove(planned.before)
             case Effect.RESTORE_CREDENTIALS:
                 await writer.restore_credentials(planned)
-            case Effect.RESTORE_OLD_MODE:
-                await writer.restore_old_mode(planned)
+            case Effect.RESTORE:
+                await writer.restore(planned)
             case Effect.CLEAR_ROLLBACK:
                 await writer.clear_rollback(planned)
             case Effect.BEGIN_CANARY if gate:
@@ -98,6 +98,8 @@ class Shell:
                 await writer.release_networks(service)
             case Effect.GIVE_UP_JOB:
                 await writer.commit(lambda: giving_up(self._view, service, self._clock.now()))
+            case Effect.WITHDRAW:
+                await writer.remove(service)
             case Effect.WAKE:
                 now = self._clock.now()
                 await writer.commit(

@@ -21,6 +21,7 @@ from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updat
 from manager.apps.rollout.service_stops import starting, starting_again, stopping
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
+from manager.ingress.handover_records import regaining_routes
 from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.image_logins import kept_login
 from manager.operations.operations import Operations
@@ -228,8 +229,8 @@ class SpecWriter:
 
         await self.commit(decide)
 
-    async def restore_old_mode(self, step: ServiceStep) -> None:
-        """Replace a service that has failed in its new mode by one with its old spec."""
+    async def restore(self, step: ServiceStep) -> None:
+        """Create a removed service again. One that has failed in its new mode goes first."""
         if (spec := step.order.old_spec) is None:
             return
 
@@ -241,6 +242,7 @@ class SpecWriter:
             created = self._with_credentials(step, None, old)
             records = arriving(view, old, now, may_stop=False, by_admin=not caller_is_limited())
             changes = (created or Create(old), *records, *created_again(view, old))
+            changes += regaining_routes(view, self._app, spec.name)
             return Group(changes, f"deploy of {self._app}")
 
         failed = self._memory.service_named(spec.name)

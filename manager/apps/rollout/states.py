@@ -65,7 +65,8 @@ class Effect(Enum):
     CLEAR_ROLLBACK = auto()
     COMPLETE_EARLY = auto()
     RELEASE_NETWORKS = auto()
-    RESTORE_OLD_MODE = auto()
+    RESTORE = auto()
+    WITHDRAW = auto()
     GIVE_UP_JOB = auto()
 
 

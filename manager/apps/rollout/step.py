@@ -1,6 +1,7 @@
 """Advances the services of a deploy or a start together, in the order that they need. Pure."""
 
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -10,22 +11,28 @@ from manager.apps.plan.canary.live_changes import (
     is_undone_by_abort,
     with_dependencies,
 )
+from manager.apps.plan.order.drops import Dropped
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.member_turns import MemberTurns
-from manager.apps.rollout.removals import Removals
+from manager.apps.rollout.order.backend_waits import awaits_backend
+from manager.apps.rollout.order.network_release import NetworkRelease, watch_restart
+from manager.apps.rollout.order.old_service import awaits_old_service
+from manager.apps.rollout.order.removals import Removals
+from manager.apps.rollout.order.takers import Takers
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.rollout.service_judge import ServiceJudge
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
-from manager.apps.rollout.takers import Takers
 from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.slots import compare_specs
 from manager.orchestration.updates.rollback_target import earlier_working_spec
 from manager.state.lifecycle.first_starts import has_migrating_canary
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion
+from shoal.model.defaults import update_rule
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
+from shoal.model.states import FailureAction
 from shoal.model.stored_causes import Why
 from shoal.model.volumes.data_mounts import Storage, data_mounts
 
@@ -71,6 +78,7 @@ class _Pass:
         self._deferred = deferred_services(steps, needed) if needed else set()
         for service in self.services.values():
             service.take_outcomes()
+            watch_restart(at, service)
         is_busy = any(service.phase in _BUSY for service in self.services.values())
         self._turns = {
             members[0].name: MemberTurns(at, members, self.services, is_busy=is_busy)
@@ -86,18 +94,25 @@ class _Pass:
         watched = [service for service in services if service.phase is Phase.WATCHING]
         budget = AddressBudget(self._view, (service.step for service in watched))
         for service in watched:
-            if service.restore_old_mode():
-                continue
-            ServiceJudge(at, service, self.services).check(room_is_coming=budget.frees_room)
+            if awaits_old_service(service.step, service.service, service.timers):
+                service.write(Effect.RESTORE)
+            elif not self._fails_with_sidecar(service):
+                ServiceJudge(at, service, self.services).check(room_is_coming=budget.frees_room)
         down = {name: turns.running for turns in self._turns.values() for name in turns.down}
         for name, service in sorted(self.services.items(), key=lambda s: s[0] not in down):
             if service.phase is Phase.REMOVING:
                 service.await_removal()
-            elif self._may_prepare(name) and service.prepare(self.services, down.get(name, ())):
+            elif self._may_prepare(name) and service.prepare(
+                self.services,
+                down.get(name, ()),
+                partial(awaits_backend, at, self.services, service),
+            ):
                 self._begin_in_turn(service, budget)
         self._give_up_failed_hold()
+        self._removals.restore_servers()
         is_done = all(service.is_done for service in services)  # a refusal may yet undo others
-        is_done &= self._removals.release_networks()
+        need = partial(self._removals.need, Dropped.NAME)
+        is_done &= NetworkRelease(at, self.services, need).release()
         is_held = self._settle()
         for service in services:
             service.finish()
@@ -113,6 +128,20 @@ class _Pass:
             is_held=is_held,
             is_done=is_done,
         )
+
+    def _fails_with_sidecar(self, owner: ServiceDecider) -> bool:
+        """Give up an update whose new task waits for a sidecar that has failed."""
+        sidecars = map(self.services.__getitem__, owner.step.order.added_sidecars)
+        failed = next((sidecar for sidecar in sidecars if sidecar.phase is Phase.FAILED), None)
+        if failed is None or owner.timers.undone_for or not owner.awaits_sidecar:
+            return False
+        reason = f"its new sidecar {failed.name} has failed"
+        rolls_back = update_rule(owner.step.spec).failure_action is FailureAction.ROLLBACK
+        if rolls_back and is_undone_by_abort(self._view, owner.step):
+            owner.undo(reason)
+        if not owner.timers.undone_for:
+            owner.fail(Trouble(reason))
+        return owner.is_done
 
     def _may_prepare(self, name: str) -> bool:
         service = self.services[name]
@@ -157,12 +186,12 @@ class _Pass:
         if stored is None or stored.is_of_settings:
             return  # only a running rollout notes failed values
         left, ends = [s for s in self.services.values() if not s.is_done], []
-        for one in left:
-            if not (end := one.service and earliest_end(self._view, one.service)):
+        for own in left:
+            if not (end := own.service and earliest_end(self._view, own.service)):
                 return
             ends.append(end)
-        for one in left if ends and self._at.alarm.reached(max(ends)) else ():
-            one.write(Effect.COMPLETE_EARLY)
+        for own in left if ends and self._at.alarm.reached(max(ends)) else ():
+            own.write(Effect.COMPLETE_EARLY)
 
     def _awaits_promotion(self, name: str) -> bool:
         return name in self._deferred and any(held.awaits_canary for held in self._holding)

@@ -95,7 +95,8 @@ def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tupl
         view.secrets() if isinstance(wanted, Secret) else view.configs()
     )
     named = sorted(
-        (one for one in of_kind if one.name == wanted.name), key=lambda one: one.replaced
+        (payload for payload in of_kind if payload.name == wanted.name),
+        key=lambda payload: payload.replaced,
     )
     present = next((payload for payload in named if not payload.replaced), None)
     content = _content(wanted, sealer)

@@ -3,7 +3,6 @@
 A client may have cached later data, and MongoDB's drivers refuse a primary of an earlier term.
 """
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import join
 from typing import NamedTuple
@@ -25,26 +24,17 @@ from manager.state.lifecycle.role_table import Occasion, other_data_notice, ruli
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.member_groups import is_certain_member
+from manager.state.service_calls import used_services
 from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.members.settings import (
-    Setting,
-    config_setting,
-    host_names,
-    mentions_in,
-    settings_of,
-)
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import DUMP, RestoredVolume
 from shoal.model.defaults import is_job
 from shoal.model.errors import Unavailable
 from shoal.model.formats.wording import first_names
-from shoal.model.ids import ConfigID
 from shoal.model.objects import Service
-from shoal.model.sidecars import owner_names
-from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 10
 
@@ -55,38 +45,6 @@ class Clients(NamedTuple):
     names: tuple[str, ...] = ()
     effects: tuple[str, ...] = ()
     initiators: tuple[str, ...] = ()
-
-
-def used_services(view: View, app: str) -> dict[str, list[str]]:
-    """Return the services that each service of an app uses, directly or not.
-
-    Signs are `depends_on`, a shared namespace, and a name in a variable, command or config.
-    """
-    specs = {service.spec.name: service.spec for service in view.services_of_app(app)}
-    stored = stored_dependencies(view, app)
-    declared = {n: {*stored.get(n, ()), *owner_names(spec)} for n, spec in specs.items()}
-    hosts = defaultdict[str, list[str]](list)
-    for name, spec in specs.items():
-        for host in host_names(spec):
-            hosts[host].append(name)
-    settings = {name: _settings(view, spec) for name, spec in specs.items()}
-    named = {
-        setting: {mention.service for mention in mentions_in(setting, hosts)}
-        for setting in set[Setting]().union(*settings.values())
-    }
-    servers = set[str]().union(*declared.values(), *named.values())
-    direct = {
-        name: declared[name].union(
-            other
-            for setting in own
-            for other in named[setting]
-            if name not in all_dependencies(declared, other)
-            # Through a shared `env_file`, a cache and a database name each other.
-            if not (name in servers and setting in settings[other])
-        )
-        for name, own in settings.items()
-    }
-    return {name: all_dependencies(direct, name) for name in specs}
 
 
 def start_order(
@@ -105,16 +63,6 @@ def start_order(
         for name in (clients if is_late else clients | members).difference(initiators):
             direct[name].add(job)
     return {name: all_dependencies(direct, name) for name in used}
-
-
-def _settings(view: View, spec: ServiceSpec) -> set[Setting]:
-    container = spec.task_template.container_spec
-    configs = {
-        reference.config_name: config_setting(config.data)
-        for reference in (container.configs if container else ())
-        if (config := view.config(ConfigID(reference.config_id)))
-    }
-    return set(settings_of(spec, configs))
 
 
 def should_run(view: View, service: Service) -> bool:

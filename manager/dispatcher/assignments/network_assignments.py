@@ -19,6 +19,7 @@ from manager.dispatcher.assignments.networks import (
     underlay_of,
 )
 from manager.dispatcher.assignments.task_identity import GroupsByApp, TaskIdentities
+from manager.ingress.handover import orphans_of
 from manager.state.lifecycle.expected_ports import listening_of
 from manager.state.serving import (
     is_deployed_app,
@@ -38,6 +39,7 @@ from shoal.model.assignment import (
 )
 from shoal.model.changes import Event, Failure
 from shoal.model.ids import NetworkID, ServiceID, TaskID
+from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.objects import (
     Network,
     Node,
@@ -46,6 +48,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.services.endpoint_options import has_fixed_address
+from shoal.model.sidecars import network_owner
 from shoal.model.volumes.locations import AnonymousVolumes
 
 
@@ -240,13 +243,15 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
                 return ()
             return {*_networks_of_task(before), *_networks_of_task(after)}
         case Service():
-            return {*_networks_of_service(before), *_networks_of_service(after)}
+            sides = (side for side in (before, after) if isinstance(side, Service))
+            owners = (view.service_named(network_owner(side.spec)) for side in sides)
+            return {n for own in (before, after, *owners) for n in _networks_of_service(own)}
         case Node():
             is_same = _visible_of_node(before) == _visible_of_node(after)
             return () if is_same or not view.tasks_of_node(event.object.id) else None
         case AppVersion() | AppOrigin() if before is None or after is None:
             return _networks_of_app(view, event.object.id.split("/")[1])
-        case ListeningPorts() if _new_services(before) != _new_services(after):
+        case ListeningPorts() | AppRoutes() if _marked(before) != _marked(after):
             return _networks_of_app(view, event.object.id.split("/")[1])
         case KeptNetworks():
             records = (side for side in (before, after) if isinstance(side, KeptNetworks))
@@ -262,7 +267,10 @@ def _networks_of_app(view: View, app: str) -> set[NetworkID]:
     return {network for service in services for network in _networks_of_service(service)}
 
 
-def _new_services(obj: StoredObject | None) -> set[str]:
+def _marked(obj: StoredObject | None) -> set[str]:
+    """Return the services that a record marks as new or as dropped."""
+    if isinstance(obj, AppRoutes):
+        return set(orphans_of(obj))
     entries = obj.services if isinstance(obj, ListeningPorts) else {}
     return {name for name, known in entries.items() if known.is_new}
 
@@ -311,13 +319,22 @@ def _build_endpoint(
         return None
     is_same = known is not None and known.task is task and known.node is node
     is_same &= not is_down(node)  # whether it keeps its requests depends on other tasks
-    if is_same and (task.replaces is None or not view.sidecars_of(task.service_spec.name)):
+    if is_same and known is not None and not _may_await_sidecars(view, known):
         return known
     (attachment,) = [joined for joined in task.networks if joined.network_id == network]
     made = network_endpoint(view, task, node, attachment)
     if known is not None and known.endpoint == made:
         made = known.endpoint
     return _BuiltEndpoint(task, node, made)
+
+
+def _may_await_sidecars(view: View, known: _BuiltEndpoint) -> bool:
+    """Whether the task's requests depend on sidecars, or did when the endpoint was built."""
+    task = known.task
+    has_waited = is_wanted_and_running(task) and not known.endpoint.serving
+    return task.replaces is not None and bool(
+        has_waited or view.sidecars_of(task.service_spec.name)
+    )
 
 
 def _services(

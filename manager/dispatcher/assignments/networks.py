@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from manager.ingress.handover import app_routes, orphans_of
 from manager.state.kept_networks import aliases_of, kept_aliases
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.serving import holds_requests, is_down, is_wanted_and_starting
@@ -144,11 +145,11 @@ def network_service(
 ) -> NetworkService:
     """Return the DNS names, virtual IPs and ports of a service on one network."""
     own = aliases_of(service.spec)
-    is_leaving = bool(app) and network not in own
+    has_left = bool(app) and network not in own
     aliases = (
         *own.get(network, shoal_labels.aliases(service.spec.labels)),
         *kept_aliases(view, service).get(network, ()),
-        *(_aliases_of_tasks(view, service, network) if is_leaving else ()),
+        *(_aliases_of_tasks(view, service, network) if has_left else ()),
     )
     return NetworkService(
         network_id=network,
@@ -161,7 +162,7 @@ def network_service(
         fixed_addresses=fixed_addresses(service.spec.task_template, network),
         holding=bool(app) and holds_requests(service),
         is_job=is_job(service.spec),
-        is_leaving=is_leaving,
+        is_leaving=has_left or service.spec.name in orphans_of(app_routes(view, app)),
     )
 
 

@@ -100,7 +100,7 @@ def floating_plan(view: View, node: NodeID) -> FloatingPlan:
     if (address := floating_ip_of(view)) is None:
         return FloatingPlan()
     nodes, service = candidates(view, address), keepalived_service(view)
-    own = next((index for index, one in enumerate(nodes) if one.id == node), None)
+    own = next((index for index, other in enumerate(nodes) if other.id == node), None)
     is_replaced = service is None or any(
         task.service_id == service.id and task.wanted for task in view.tasks_of_node(node)
     )

@@ -6,7 +6,8 @@ from manager.monitoring.problems.hosts import bring_back
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.orchestration.tasks.missing_sidecars import missing_sidecars
-from manager.state.lifecycle.frozen_backends import FrozenBackend, frozen_backends, needs
+from manager.state.lifecycle.frozen_backends import FrozenBackend, frozen_backends
+from manager.state.service_calls import needs
 from manager.state.serving import is_deployed_app
 from manager.state.view import View, is_stopped
 from shoal.model.api.problems import CUT_OFF, WITHOUT_SIDECAR, Problem, ProblemKind, Severity
@@ -34,9 +35,11 @@ def cut_off_services(view: View) -> Iterator[Problem]:
 
 
 def _cut_off(view: View, client: Service, backends: list[FrozenBackend]) -> Problem:
-    needed = [one for one in backends if needs(view, client.spec, one.task.service_spec)]
-    servers = sorted({one.task.service_spec.name for one in needed or backends})
-    nodes = {one.node.name: one.node for one in needed or backends}
+    needed = [
+        backend for backend in backends if needs(view, client.spec, backend.task.service_spec)
+    ]
+    servers = sorted({backend.task.service_spec.name for backend in needed or backends})
+    nodes = {backend.node.name: backend.node for backend in needed or backends}
     return Problem(
         id=f"{CUT_OFF}{client.spec.name}",
         kind=ProblemKind.NODE_UNREACHABLE,
@@ -61,7 +64,9 @@ def owners_without_sidecars(view: View) -> Iterator[Problem]:
             continue
         if not is_deployed_app(view, app_of(owner.spec.labels)):
             continue
-        for missing in missing_sidecars(view, [owner.spec, *(one.spec for one in sidecars)]):
+        for missing in missing_sidecars(
+            view, [owner.spec, *(sidecar.spec for sidecar in sidecars)]
+        ):
             if missing.owner != owner.spec:
                 continue
             name = missing.sidecar.name

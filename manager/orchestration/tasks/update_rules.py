@@ -2,6 +2,7 @@
 
 from manager.orchestration.tasks.sidecar_pairs import would_share_ports
 from manager.orchestration.tasks.slots import SlotKey
+from manager.state.rollout_order import replaces_stateless
 from manager.state.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
 from shoal.model.objects import Service
@@ -35,12 +36,14 @@ def rule_of(service: Service) -> UpdateRule:
 
 
 def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
-    """Whether the order is start-first and the new task can start while the old one runs.
+    """Whether the new task is to start while the old one runs, and can.
 
     Not if both tasks would need the same host-mode port (global services), share anonymous
     volumes, or share ports in one owner's network namespace (sidecars).
     """
-    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
+    is_start_first = rule_of(service).order is UpdateOrder.START_FIRST
+    overlaps = is_start_first or replaces_stateless(view, service, *slot_key)
+    if not overlaps or adopted_volumes(view, service):
         return False
     if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
         return False

@@ -9,20 +9,19 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.expected_ports import is_ready_at_start, listening_of
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
-from manager.state.lifecycle.frozen_backends import needs
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
+from manager.state.service_calls import needs
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
-from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder, UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
 DEPENDENCY_START = timedelta(minutes=2)
 """How long after its start a dependency may refuse connections."""
@@ -83,25 +82,17 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
         return is_updating or any(task.replaces is None for task in starting)
     starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
     has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
-    if _listens_by(view, first) <= at or has_overlapped:
+    if _listens_by(first) <= at or has_overlapped:
         return False
     updated_at = status.completed_at if status is not None else None
     is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
     return is_of_update or first.replaces is None
 
 
-def _listens_by(view: View, running: Task) -> datetime:
-    """A task without a health check also counts as ready once the wait for its port is over.
-
-    That wait begins when the old task has ended; the image is pulled before.
-    """
-    spec, old = running.service_spec, view.task(running.replaces) if running.replaces else None
-    if old is None or not old.ended:
-        return running.reported_at
-    took = running.reported_at - max(old.reported_at, running.created_at)
-    has_waited = is_ready_at_start(spec) and bool(listening_of(view, spec).ports)
-    may_be_closed = has_waited and took >= timedelta(seconds=LISTEN_SECONDS)
-    return running.reported_at + (DEPENDENCY_START if may_be_closed else timedelta())
+def _listens_by(running: Task) -> datetime:
+    """A task without a health check also counts as ready once the wait for its port is over."""
+    is_closed = parse_cause(running.status.message).kind is Why.STARTED_WITHOUT_PORTS
+    return running.reported_at + (DEPENDENCY_START if is_closed else timedelta())
 
 
 def _after_first_minutes(view: View, service: Service, exited: Sequence[Task]) -> list[Task]:

@@ -9,6 +9,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.state.rollout_order import order_of
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.sidecars import network_sidecars
 from manager.state.view import View, creation_order
@@ -51,13 +52,21 @@ def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | No
     if not _may_wait(view, task):
         return None
     known, is_asking = listening_of(view, service.spec), task_to_ask(view, service, task)
-    seconds = _wait_seconds(view, service)
-    is_shared = bool(network_owner(service.spec) or network_sidecars(view, service.spec.name))
-    wait = RoutedPorts(expected_within=seconds, shares_network=is_shared)
-    if known.ports and (known.is_new or _takes_over(view, service, task)):
+    seconds, owner = _wait_seconds(view, service), network_owner(service.spec)
+    wait = RoutedPorts(
+        expected_within=seconds,
+        shares_network=not owner and bool(network_sidecars(view, service.spec.name)),
+        is_sidecar=bool(owner),
+    )
+    # The image may expose no port, and the task would then be ready before the answer.
+    is_guess = is_asking is not None and IMAGE_PORT in known.ports
+    if known.ports and not is_guess and (known.is_new or _takes_over(view, service, task)):
         # COMPAT(peer 0.6): An agent before 0.7 can only wait for any port.
         any_port = 0 if IMAGE_PORT in known.ports else seconds
         return replace(wait, expected=known.ports, listens_within=any_port)
+    is_added = bool(owner) and service.spec.name in order_of(view, owner).added_sidecars
+    if is_added and known.spec_version != service.spec_version:
+        return wait  # no task has shown yet whether it listens
     return replace(wait, expected_within=min(seconds, _ANSWER_SECONDS)) if is_asking else None
 
 

@@ -7,19 +7,11 @@ addresses. So it answers only the tasks that it knew when it lost its session.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.lifecycle.unattended_tasks import is_backend
-from manager.state.sidecars import network_sidecars
+from manager.state.service_calls import needs
 from manager.state.view import View
-from shoal.model.apps.members.settings import (
-    config_setting,
-    host_names,
-    mentions_in,
-    settings_of,
-)
-from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job
-from shoal.model.ids import ConfigID, NetworkID
+from shoal.model.ids import NetworkID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
@@ -76,23 +68,3 @@ def backend_lost_by_update(
         if any(any(backend.clients(view, old, are_known=True)) for old in replaced):
             return backend
     return None
-
-
-def needs(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
-    """Whether a service, or a sidecar that uses its IP address, calls another service."""
-    sidecars = (sidecar.spec for sidecar in network_sidecars(view, client.name))
-    return any(_calls(view, spec, server) for spec in (client, *sidecars))
-
-
-def _calls(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
-    """Whether a service depends on another, or names it in a variable, command or config."""
-    if server.name in stored_dependencies(view, app_of(client.labels)).get(client.name, ()):
-        return True
-    container = client.task_template.container_spec
-    configs = {
-        reference.config_name: config_setting(config.data)
-        for reference in (container.configs if container else ())
-        if (config := view.config(ConfigID(reference.config_id))) is not None
-    }
-    owners = {name: [server.name] for name in host_names(server)}
-    return any(any(mentions_in(setting, owners)) for setting in settings_of(client, configs))

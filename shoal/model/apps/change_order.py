@@ -18,6 +18,7 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
         is_client: what the version drops is kept until this step has succeeded.
         providers: the dependencies that must succeed first, because only their new version
             has a name that this service needs.
+        added_sidecars: the new sidecars in its network namespace, for which its new tasks wait.
         awaits_removals: it is written after the dropped services that do not stay are gone.
             What a taker waits for is written before the services that have takers are gone.
         takers: it is dropped and in the way of these, so it is removed once they could begin.
@@ -26,11 +27,14 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
         keeps_earlier: the rollout leaves out possible clients of what an earlier one has kept.
         cuts_off: the clients that lose it, because it goes first or cannot keep a network.
         is_final: an abort does not roll it back, because its old version has lost a backend.
-        old_spec: of a service that changes its mode; a failure restores it.
+        old_spec: if it changes its mode or has `successors`; a failure restores it.
+        successors: it is dropped, and makes way for these new services.
+        starts_first: it gets its first volume, which its old tasks do not share.
     """
 
     is_client: bool = False
     providers: tuple[str, ...] = ()
+    added_sidecars: tuple[str, ...] = ()
     awaits_removals: bool = False
     takers: tuple[str, ...] = ()
     stays: bool = False
@@ -39,6 +43,8 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     cuts_off: tuple[str, ...] = ()
     is_final: bool = False
     old_spec: ServiceSpec | None = None
+    successors: tuple[str, ...] = ()
+    starts_first: bool = False
 
     @property
     def serves_on(self) -> bool:

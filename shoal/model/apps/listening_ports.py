@@ -19,7 +19,7 @@ class Listening(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         spec_version: the service's when an old task was last asked; 0 if none was.
         asked_version: that task's own spec version.
         is_new: a rollout adds it to a running app, and none of its tasks has been ready yet.
-        renames: for a new service, the dropped one that runs the same image.
+        renames: for a new service, the dropped one whose name it takes, or with the same image.
     """
 
     ports: tuple[int, ...] = ()

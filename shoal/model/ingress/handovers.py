@@ -56,7 +56,8 @@ class AppRoutes(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         app_version: of the rollout that it was written with.
-        orphans: the services with routes that the project lacks, by the version from which on.
+        orphans: the services that the project lacks, by the version from which on. Only those
+            are listed that have a route, or a DNS name that another service has too.
         lost: the routes that those have lost to a service of the project. None returns.
     """
 

@@ -52,7 +52,7 @@ class Owner:
         self._step, self._began = "first deploy", time.monotonic()
         self._events: list[tuple[float, str]] = []
         self.faults: list[str] = []
-        self.unused_networks: list[str] = []
+        self.left_networks: list[str] = []
 
     def transcript(self) -> str:
         """Return the output of the commands and what the visitor saw, in the order of time."""
@@ -71,6 +71,7 @@ class Owner:
         finally:
             self._step = "removal"
             self._shoal("rm", "--yes", "--volumes", self._app)
+            self.left_networks = [network["Name"] for network in self._list("networks")]
 
     def _deploy(self) -> None:
         edit, self._step = self._edit, "deploy"
@@ -210,9 +211,6 @@ class Owner:
             eventually(is_clean, seconds=_CLEANUP_SECONDS, pause=1)
         except AssertionError as error:
             self._fault("; ".join(left) or str(error))
-        networks = {self._short(network["Name"]) for network in self._list("networks")}
-        for network in sorted(networks.difference(*wanted.values())):
-            self.unused_networks.append(f"{network} after the {self._step}")
 
     def _differences(self, wanted: Attachments) -> Iterator[str]:
         networks = {found["Id"]: self._short(found["Name"]) for found in self._list("networks")}

@@ -38,6 +38,8 @@ LIMITS = {"resources": {"limits": {"memory": "64M"}, "reservations": {"memory": 
 BACK, BOTH_NETWORKS = ["back"], ["default", "back"]
 AFTER_JOB = {"migrate": {"condition": "service_completed_successfully"}}
 
+AFTER_HEALTHY_API = {"api": {"condition": "service_healthy"}}
+
 
 def app(pages: str | dict[str, str] = OLD, **changes: Any) -> Project:
     """Return the usual project, with other or further services."""
@@ -80,7 +82,7 @@ def with_database(release: int = 1, name: str = "db", networks: str = "default")
 
 
 def with_sidecar(web: int = 1, side: int = 1) -> Project:
-    owner = frontend(web, "api 127.0.0.1:9000", depends_on=["api"])
+    owner = frontend(web, WITH_SIDE, depends_on=["api"])
     return app(f"web:{web} api:1 side:{side}", web=owner, side=sidecar(side))
 
 
@@ -102,6 +104,26 @@ def with_secret_url(name: str) -> Project:
     return Project(f"web:1 {name}:1", top=top, files=files, **services)
 
 
+def with_name(key: str, name: str) -> Project:
+    """Return a project whose frontend calls the backend by the name in this Compose key."""
+    return app(web=frontend(needs=name, depends_on=["api"]), api=backend(**{key: name}))
+
+
+def with_labels(release: int, router: str, **options: str) -> Project:
+    """Return a project whose frontend has Traefik labels, with these load balancer options."""
+    balancer = {"server.port": "80"} | {k.replace("_", "."): v for k, v in options.items()}
+    labels = {
+        f"traefik.http.routers.{router}.rule": f"Host(`{DOMAIN}`)",
+        f"traefik.http.routers.{router}.tls": "true",
+        **{f"traefik.http.services.{router}.loadbalancer.{k}": v for k, v in balancer.items()},
+    }
+    keys = {
+        "labels": {"traefik.enable": "true"} | labels,
+        "x-shoal-release": {"duration": "5s"},
+    }
+    return app(f"web:{release} api:1", web=program(release, "api", **keys))
+
+
 def with_two_sites(main: str, other: str) -> Project:
     pages = {SITE: f"{main}:1 api:1", f"https://www.{DOMAIN}/": f"{other}:1 api:1"}
     return app(pages, **{main: frontend(), other: frontend(domain=f"www.{DOMAIN}:80")})
@@ -119,6 +141,13 @@ SPLIT = Project(
 API_IN_BACK = app(NEW_WEB, web=frontend(2, networks=BOTH_NETWORKS), api=backend(networks=BACK))
 HOST_PORT = {"target": 80, "published": PORT, "mode": "host"}
 CONFIG = {"source": "release", "target": "/etc/release"}
+
+ALIASED_API = Project(
+    "web:1 core:2",
+    web=frontend(depends_on=["core"]),
+    core=program(2, networks={"default": {"aliases": ["api"]}}),
+)
+WITH_SIDE = "api 127.0.0.1:9000"
 
 RELEASES = [
     Edit("frontend_image", USUAL, app(NEW_WEB, web=frontend(2)), default_canary=True),
@@ -189,16 +218,8 @@ SERVICES = [
         with_secret_url("core"),
         remove_orphans=True,
     ),
-    Edit(
-        "backend_renamed_with_old_name_as_alias",
-        USUAL,
-        Project(
-            "web:1 core:2",
-            web=frontend(depends_on=["core"]),
-            core=program(2, networks={"default": {"aliases": ["api"]}}),
-        ),
-        remove_orphans=True,
-    ),
+    Edit("backend_renamed_with_old_name_as_alias", USUAL, ALIASED_API, remove_orphans=True),
+    Edit("backend_renamed_with_alias_keeping_orphan", USUAL, ALIASED_API),
     Edit("both_renamed", USUAL, RENAMED_BOTH, remove_orphans=True),
     Edit("both_renamed_keeping_orphans", USUAL, RENAMED_BOTH),
     Edit("backend_split", USUAL, SPLIT, remove_orphans=True),
@@ -214,6 +235,27 @@ SERVICES = [
         with_sidecar(),
         app(NEW_WEB, web=frontend(2)),
         remove_orphans=True,
+    ),
+    Edit(
+        "sidecar_added_to_backend_replicas",
+        app(api=backend(deploy=TWO)),
+        app(
+            "web:1 api:2 side:1",
+            api=backend(2, "127.0.0.1:9000", depends_on=[], deploy=TWO),
+            side=sidecar()
+            | {"network_mode": "service:api", "deploy": TWO, "depends_on": AFTER_HEALTHY_API},
+        ),
+    ),
+    Edit(
+        "sidecar_added_with_new_port",
+        USUAL,
+        app(
+            "web:2 api:1 side:1",
+            web=frontend(
+                2, WITH_SIDE, f"{DOMAIN}:8080", depends_on=["api"], environment=ON_8080
+            ),
+            side=sidecar(),
+        ),
     ),
     Edit("sidecar_owner_image", with_sidecar(), with_sidecar(web=2)),
     Edit("sidecar_image", with_sidecar(), with_sidecar(side=2), gap=("side",)),  # its port
@@ -261,6 +303,27 @@ ROUTES = [
         with_port(f"{PORT}:8080", 2, environment=ON_8080),
     ),
     Edit(
+        "second_published_port_added",
+        with_port(f"{PORT}:80"),
+        Project(
+            {PUBLISHED: NEW_WEB, OTHER_PUBLISHED: NEW_WEB},
+            web=backend(2, "api", ports=[f"{PORT}:80", f"{OTHER_PORT}:80"]),
+            api=backend(),
+        ),
+    ),
+    Edit(
+        "published_port_to_host_mode",
+        with_port(f"{PORT}:80", deploy=GLOBAL),
+        with_port(HOST_PORT, 2, deploy=GLOBAL),
+        gap=("web",),  # the port of the host
+    ),
+    Edit(
+        "traefik_labels_changed",
+        with_labels(1, "old"),
+        with_labels(2, "new", healthcheck_path="/health", sticky_cookie="true"),
+    ),
+    Edit("domain_replaced_by_labels", USUAL, with_labels(2, "shop")),
+    Edit(
         "publisher_renamed",
         with_port(f"{PORT}:80"),
         with_port(f"{PORT}:80", 2, "site"),
@@ -281,10 +344,21 @@ NETWORKS = [
     Edit("network_split", USUAL, API_IN_BACK, default_canary=True),
     Edit("networks_merged", API_IN_BACK, USUAL),
     Edit("alias_renamed", with_alias("store"), with_alias("shop")),
+    Edit("hostname_renamed", with_name("hostname", "store"), with_name("hostname", "shop")),
+    Edit(
+        "container_name_renamed",
+        with_name("container_name", "store"),
+        with_name("container_name", "shop"),
+    ),
 ]
 
 DATA = [
     Edit("volume_added", USUAL, app(NEW_WEB, web=frontend(2, volumes=["uploads:/uploads"]))),
+    Edit(
+        "volume_added_to_backend",
+        USUAL,
+        app(NEW_API, api=backend(2, volumes=["cache:/cache"])),
+    ),
     Edit("database_added", USUAL, with_database()),
     Edit("database_image", with_database(), with_database(2), gap=("db",)),  # its volume
     Edit(
@@ -310,6 +384,16 @@ COMBINATIONS = [
             "site:2 core:2",
             site=frontend(2, "core", networks=BACK),
             core=program(2, networks=BACK, deploy=TWO),
+        ),
+        remove_orphans=True,
+    ),
+    Edit(
+        "backend_renamed_and_frontend_gets_volume",
+        USUAL,
+        Project(
+            "web:2 core:2",
+            web=frontend(2, "core", volumes=["uploads:/uploads"]),
+            core=program(command="serve 2"),
         ),
         remove_orphans=True,
     ),
@@ -353,6 +437,18 @@ UNFINISHED = [
         outcome=Outcome.FAILED,
     ),
     Edit(
+        "crashing_renamed_publisher",
+        app({SITE: OLD, PUBLISHED: OLD}, web=frontend(ports=[f"{PORT}:80"])),
+        Project(
+            {SITE: "", PUBLISHED: ""},
+            site=frontend(command=CRASH, ports=[f"{PORT}:80"], depends_on=[]),
+            api=backend(),
+        ),
+        gap=("web",),  # the published port
+        remove_orphans=True,
+        outcome=Outcome.FAILED,
+    ),
+    Edit(
         "crashing_frontend_with_network_split",
         USUAL,
         app(web=frontend(command=CRASH, networks=BOTH_NETWORKS), api=backend(networks=BACK)),
@@ -363,6 +459,15 @@ UNFINISHED = [
         USUAL,
         app(web=frontend(command=CRASH, deploy=GLOBAL)),
         gap=("web",),
+        outcome=Outcome.FAILED,
+    ),
+    Edit(
+        "crashing_added_sidecar",
+        USUAL,
+        app(
+            web=frontend(2, WITH_SIDE, depends_on=["api"]),
+            side=sidecar() | {"command": CRASH},
+        ),
         outcome=Outcome.FAILED,
     ),
     Edit(

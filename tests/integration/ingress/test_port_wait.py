@@ -33,7 +33,11 @@ class Start:
         self.routed: RoutedPorts | None = None
         self.health: Health | None = None
         self.exposed: list[str] = []
-        self.wait = PortWait(lambda: self.routed, lambda: self.age)
+        self.own: list[int] = []
+        self.wait = PortWait(lambda: self.routed, self._own_ports, lambda: self.age)
+
+    async def _own_ports(self) -> list[int]:
+        return self.own
 
     def bind(self, address: str = ADDRESS) -> socket.socket:
         bound = self._sockets.enter_context(socket.socket())
@@ -168,6 +172,29 @@ async def test_port_of_a_sidecar_does_not_end_the_wait(
     assert await start.is_over(2)
 
 
+async def test_sidecar_waits_for_a_port_of_its_own_processes(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(port_wait, "open_ports", lambda _: {80})
+    start.routed = RoutedPorts(expected_within=30, is_sidecar=True)
+    assert not await start.is_over(3)
+    assert start.wait.reason.startswith("waiting for port of any number (for up to 30 s)")
+    start.own = [9000]
+    assert await start.is_over(4)
+
+
+async def test_owner_waits_for_its_new_sidecars_within_a_limit(start: Start) -> None:
+    start.routed = RoutedPorts(sidecars=("cache",), sidecars_within=120)
+    assert not await start.is_over(5)
+    assert (
+        start.wait.reason == "waiting for its new sidecar cache to be ready (for up to 120 s)"
+    )
+    assert not await start.is_over(124)
+    assert await start.is_over(125)
+    start.routed = RoutedPorts()
+    assert await start.is_over(6)
+
+
 async def test_dropped_port_is_awaited_only_briefly(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -191,7 +218,9 @@ async def test_wait_for_expected_ports_states_its_limit_and_ends(
     assert not await start.is_over(29)
     assert start.wait.reason.startswith("waiting for port 80 (for up to 30 s)")
     assert parse_cause(start.wait.reason).kind is Why.NOT_LISTENING
+    assert not start.wait.lacks_ports
     assert await start.is_over(30, may_start_slowly=True)
+    assert start.wait.lacks_ports
     start.health = Health(status="healthy", is_early=True)
     assert await start.is_over(0)
 

@@ -11,6 +11,7 @@ from ipaddress import IPv4Address
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from msgspec.structs import replace
 from typing_extensions import override
 
 from agent.engine.health.health_check import Health
@@ -110,7 +111,11 @@ class _ProgramController(FakeController):
                 raise OwnerEnded(_OWNER_GONE)
             container.address = owner.address
         await super().start()
-        ports = port_wait.PortWait(lambda: self._latest().routed_ports)
+
+        async def own_ports() -> list[int]:
+            return list(filter(None, [self._host.programs.run_of(container).port]))
+
+        ports = port_wait.PortWait(lambda: self._latest().routed_ports, own_ports)
         while container.runs:
             await self._end_with_owner()
             if await self._is_ready(container, ports):
@@ -138,6 +143,7 @@ class _ProgramController(FakeController):
         )
         is_slow = self._latest().may_start_slowly
         if await ports.is_over(seen, (container.address,), may_start_slowly=is_slow):
+            container.state = replace(container.state, lacks_ports=ports.lacks_ports)
             return container.runs
         report_delay(ports.reason)
         await ports.pause()

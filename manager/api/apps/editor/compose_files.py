@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.apps.deploys import roll_out
+from manager.api.apps.early_notices import EarlyNotices
 from manager.api.apps.editor.verdicts import timeout_of
 from manager.api.backend import Backend
 from manager.apps.api_views.service_versions import kept_spec, spec_versions
@@ -51,7 +52,7 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of, image_registry
-from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.formats.registry_auth import decode_auth
 from shoal.model.objects import Service
@@ -156,10 +157,15 @@ class SourceHandlers:
         _, edit = await self._edited(call, request)
         timeout = timeout_of(call)
         intent = replace(edit.intent, ingress_email="", canary=request.canary)
-        rollout = await self._deployer.begin(intent, timeout)
+        early = EarlyNotices(call)
+        try:
+            rollout = await self._deployer.begin(intent, timeout, early.announce)
+        except ClusterError as error:
+            return await early.refuse(error)
         names = [short_name(spec) for spec in _specs(edit.intent.app)]
         verify = partial(self._check.send_verified, names=names, timeout=timeout)
-        return await roll_out(call, rollout, edit.intent.app.notices, verify if names else None)
+        notices = edit.intent.app.notices
+        return await roll_out(call, rollout, notices, verify if names else None, early)
 
     @handles(shoal_routes.SERVICE_SAVE_SOURCE)
     async def keep_text(self, call: Call) -> web.StreamResponse:

@@ -8,6 +8,7 @@ from functools import partial
 from aiohttp import web
 
 from manager.api.apps.deploys import ask_to_confirm
+from manager.api.apps.early_notices import EarlyNotices
 from manager.api.apps.editor.verdicts import check_email
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
@@ -21,6 +22,7 @@ from shoal.common.engine_http.call import Call
 from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.api.apps.domains import DomainChange
 from shoal.model.api.apps.settings import SettingsChange
+from shoal.model.errors import ClusterError
 
 
 class SettingsRollouts:
@@ -41,13 +43,16 @@ class SettingsRollouts:
     ) -> web.StreamResponse:
         """Roll out a change as a version, even if the client leaves."""
         rollout = self._rollout(intent, options)
+        early = EarlyNotices(call)
         try:
-            await rollout.begin()
+            await rollout.begin(early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
         if when_stored is not None:
             await when_stored()
-        response, send = await lasting_stream(call, notices)
+        response, send = await lasting_stream(call, notices, early)
         await rollout.run(send, partial(self._check.send_verified, timeout=options.timeout))
         return response
 
@@ -64,11 +69,14 @@ class SettingsRollouts:
             request_id=request.request_id,
         )
         rollout = self._rollout(edit.intent, options)
+        early = EarlyNotices(call)
         try:
-            await rollout.begin()
+            await rollout.begin(early.announce)
         except UnconfirmedRisks as error:
-            return await ask_to_confirm(call, error.risks)
-        response, send = await lasting_stream(call)
+            return await ask_to_confirm(call, error.risks, early)
+        except ClusterError as error:
+            return await early.refuse(error)
+        response, send = await lasting_stream(call, early=early)
         seconds = request.timeout or DOMAIN_SECONDS
         verify = partial(self._check.send_verified, timeout=seconds, email=request.email)
         await rollout.run(send, verify, edit.service)
@@ -80,7 +88,7 @@ class SettingsRollouts:
 
 
 async def lasting_stream(
-    call: Call, notices: Iterable[str] = ()
+    call: Call, notices: Iterable[str] = (), early: EarlyNotices | None = None
 ) -> tuple[web.StreamResponse, Send]:
     """Start a response with these notices. Sending to it never fails, so the work goes on."""
 
@@ -88,7 +96,7 @@ async def lasting_stream(
         await asyncio.sleep(0)
 
     try:
-        stream = await call.stream("application/json")
+        stream = await (early or EarlyNotices(call)).stream()
     except ConnectionError:  # the client has left while the change was being stored
         return web.StreamResponse(), discard
 

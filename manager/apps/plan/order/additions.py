@@ -10,23 +10,48 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.canary.live_changes import with_dependencies
-from manager.apps.plan.order.change import AppChange, Circumstances, names_on
+from manager.apps.plan.order.change import AppChange, Circumstances, names_with_hostname
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.journal_entries import entries_of, working_spec
-from manager.state.kept_networks import aliases_of, missing_in
+from manager.state.kept_networks import aliases_of, missing_in, names_on
 from manager.state.lifecycle.roles import is_reachable
+from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.defaults import is_job
-from shoal.model.sidecars import owner_names
+from shoal.model.sidecars import network_owner, owner_names
 from shoal.model.spec.service import ServiceSpec
 
+_CREATING = (Action.CREATE, Action.RECREATE)
 _MAX_PROVIDERS = 32
 """For each service, so that the record of a large app's rollout stays small."""
 
 
 def with_providers(change: AppChange, known: Circumstances) -> dict[str, ServiceStep]:
-    """Return the steps, each depending on the services that add a name which it needs."""
-    return _Additions(change, known).steps()
+    """Return the steps, each with the added services and names that it waits for."""
+    steps = _Additions(change, known).steps()
+    if not known.stops_app and any(map(change.is_in_use, steps.values())):
+        for sidecar in filter(_joins_network, change.steps.values()):
+            owner = steps.get(network_owner(sidecar.spec))
+            if owner and (owner.action in _CREATING or owner.replaces_tasks):
+                others = (w.service for w in steps[sidecar.spec.name].depends_on)
+                if owner.spec.name in with_dependencies(steps, set(others) - {owner.spec.name}):
+                    continue  # another dependency of the sidecar waits for the owner
+                added = (*owner.order.added_sidecars, sidecar.spec.name)
+                order = replace(owner.order, added_sidecars=added)
+                steps[owner.spec.name] = replace(owner, order=order)
+    return steps
+
+
+def _joins_network(step: ServiceStep) -> bool:
+    """Whether the step adds a server to the network namespace of another service."""
+    before, after = step.spec_change
+    if after is None or is_job(after) or not (owner := network_owner(after)):
+        return False
+    return before is None or network_owner(before) != owner
+
+
+def _new_names(step: ServiceStep) -> NamesByNetwork:
+    return names_with_hostname(step.spec, step.before.spec if step.before else step.spec)
 
 
 class _Additions:
@@ -44,13 +69,13 @@ class _Additions:
         if step.action is Action.REMOVE or is_job(step.spec):
             return False
         present = self._present_spec(step)
-        return present is None or bool(missing_in(present, aliases_of(step.spec)))
+        return present is None or bool(missing_in(present, _new_names(step)))
 
     def _present_spec(self, step: ServiceStep) -> ServiceSpec | None:
         """A service is still new while an earlier deploy waits for its first task."""
         view, before = self._change.view, step.before
         if before is None or self._change.is_in_use(step):
-            return before and before.spec
+            return before.spec if before else None
         has_worked = working_spec(view, before, entries_of(view, before)) is not None
         return before.spec if has_worked or not readiness_of(view, before).coming else None
 
@@ -77,7 +102,7 @@ class _Additions:
                 continue
             spec = self._present_spec(provider)
             present = aliases_of(spec) if spec else {}
-            added = names_on(name, aliases_of(provider.spec), networks)
+            added = names_on(name, _new_names(provider), networks)
             added -= names_on(name, present, networks)
             takes_alias = not added.isdisjoint(names_on(client.spec.name, had, had))
             if takes_alias or (added and self._calls(client, provider)):

@@ -1,32 +1,26 @@
 """The facts about a planned change: what runs, what is replaced, and who calls whom. Pure."""
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
+from itertools import chain
 from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.spec_entries import container_of
 from manager.orchestration.tasks.slots import OutdatedTasks
-from manager.state.kept_networks import aliases_of, kept_aliases, merged
+from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
 from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.replicas import is_asleep
+from manager.state.service_calls import Callees
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.store.tables import Tables
 from shoal.model.apps.change_order import NamesByNetwork
-from shoal.model.apps.members.settings import (
-    Mention,
-    config_setting,
-    host_names,
-    mentions_in,
-    settings_of,
-)
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job
-from shoal.model.ids import ConfigID
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import network_owner
@@ -48,7 +42,8 @@ class Circumstances(NamedTuple):
         is_held: the rollout waits for `shoal promote`, without a time limit.
         is_whole: the plan gives all services of the project or version their specs.
         left_out: the services of the project that the deploy does not name.
-        can_keep_networks: every manager knows `KeptNetworks`.
+        may_start_first: the services that the user has not made stop-first.
+        has_new_managers: every manager knows `KeptNetworks` and `RolloutOrder`.
     """
 
     listening: frozenset[str] = frozenset()
@@ -61,7 +56,8 @@ class Circumstances(NamedTuple):
     is_held: bool = False
     is_whole: bool = False
     left_out: frozenset[str] = frozenset()
-    can_keep_networks: bool = False
+    may_start_first: frozenset[str] = frozenset()
+    has_new_managers: bool = False
 
 
 class AppChange:
@@ -134,7 +130,8 @@ class AppChange:
         """Return the networks and aliases that a service has before its step."""
         if step.before is None:
             return {}
-        return merged(aliases_of(step.before.spec), kept_aliases(self.view, step.before))
+        own = names_with_hostname(step.before.spec, step.spec)
+        return merged(own, kept_aliases(self.view, step.before))
 
     def taken_names(self, giver: ServiceSpec, step: ServiceStep) -> set[str]:
         """Return the DNS names of another service that a step's service gets too."""
@@ -169,67 +166,36 @@ class AppChange:
         return {"" if "*" in host else host for rule in rules for host, _ in rule.targets}
 
     def new_callees(self, step: ServiceStep) -> set[str]:
-        """Return the services that the new spec depends on, or names in its settings."""
-        named = _named_in(self.after, step.spec, self._new_owners)
-        return named | {dependency.service for dependency in step.depends_on}
+        """Return the services that the new spec calls."""
+        return self._callees_after.of(step.spec, (wait.service for wait in step.depends_on))
 
     def called_ports(self, step: ServiceStep, callee: str) -> set[int]:
         """Return the ports with which the new spec's settings name another service."""
-        mentions = _mentions(self.after, step.spec, self._new_owners)
-        return {one.port for one in mentions if one.service == callee and one.port}
+        mentions = chain.from_iterable(self._callees_after.mentions(step.spec).values())
+        return {found.port for found in mentions if found.service == callee and found.port}
 
     @cached_property
-    def network_sidecars(self) -> Mapping[str, list[ServiceStep]]:
-        """By owner, the services that use its network after the change."""
-        sidecars: dict[str, list[ServiceStep]] = {}
-        for step in self.steps.values():
-            if step.action is not Action.REMOVE and (owner := network_owner(step.spec)):
-                sidecars.setdefault(owner, []).append(step)
-        return sidecars
-
-    @cached_property
-    def _new_owners(self) -> Mapping[str, list[str]]:
-        return _owners(s.spec for s in self.steps.values() if s.action is not Action.REMOVE)
+    def _callees_after(self) -> Callees:
+        remaining = (s.spec for s in self.steps.values() if s.action is not Action.REMOVE)
+        return Callees(self.after, remaining)
 
     @cached_property
     def present_callers(self) -> Mapping[str, list[Service]]:
-        """By service, those that depend on it now, or name it in their settings."""
+        """By service, those that call it now."""
         app = app_of(next(iter(self.steps.values())).spec.labels)
         services, waits = self.view.services_of_app(app), stored_dependencies(self.view, app)
-        owners = _owners(service.spec for service in services)
+        callees = Callees(self.view, (service.spec for service in services))
         callers: dict[str, list[Service]] = {}
         for service in services:
-            named = _named_in(self.view, service.spec, owners)
-            for name in named.union(waits.get(service.spec.name, ())):
+            for name in callees.of(service.spec, waits.get(service.spec.name, ())):
                 callers.setdefault(name, []).append(service)
         return callers
 
 
-def names_on(name: str, aliases: NamesByNetwork, networks: Iterable[str]) -> set[str]:
-    """Return the DNS names by which a task on these networks reaches the service `name`."""
-    shared = (network for network in networks if network in aliases)
-    return {known.lower() for network in shared for known in (name, *aliases[network])}
-
-
-def _owners(specs: Iterable[ServiceSpec]) -> Mapping[str, list[str]]:
-    owners = defaultdict[str, list[str]](list)
-    for spec in specs:
-        for name in host_names(spec):
-            owners[name].append(spec.name)
-    return owners
-
-
-def _named_in(view: View, spec: ServiceSpec, owners: Mapping[str, list[str]]) -> set[str]:
-    """Return the other services that a service's variables, command or configs name."""
-    return {mention.service for mention in _mentions(view, spec, owners)} - {spec.name}
-
-
-def _mentions(view: View, spec: ServiceSpec, owners: Mapping[str, list[str]]) -> list[Mention]:
-    container = spec.task_template.container_spec
-    configs = {
-        reference.config_name: config_setting(config.data)
-        for reference in (container.configs if container else ())
-        if (config := view.config(ConfigID(reference.config_id))) is not None
-    }
-    settings = settings_of(spec, configs)
-    return [mention for setting in settings for mention in mentions_in(setting, owners)]
+def names_with_hostname(spec: ServiceSpec, other: ServiceSpec) -> NamesByNetwork:
+    """Return a spec's aliases, and its `hostname` unless the other spec has it too."""
+    names = aliases_of(spec)
+    own, others = (container_of(version).hostname for version in (spec, other))
+    if not own or own == others or "{{" in own:
+        return names
+    return merged(names, dict.fromkeys(names, (own,)))

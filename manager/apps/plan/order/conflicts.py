@@ -8,18 +8,23 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import can_overlap, default_update_config
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.updates.rollback_target import earlier_working_spec
+from manager.state.kept_networks import aliases_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import endpoint_of, host_ports, mounts_in, update_rule
+from shoal.model.defaults import endpoint_of, host_ports, mounts_in, protocol_of, update_rule
 from shoal.model.host_paths import is_within
+from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service
+from shoal.model.services.endpoint_options import fixed_addresses, fixed_mac
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateOrder
 from shoal.model.volumes.data_mounts import Storage, storage_of
 from shoal.model.volumes.local_volumes import may_be_same
+
+DEFAULT_STOP_FIRST = default_update_config(UpdateOrder.STOP_FIRST, FailureAction.ROLLBACK)
 
 
 class Conflicts:
@@ -53,7 +58,7 @@ class Conflicts:
             if any(_is_same(needed, used) for used in storage):
                 return f"{key} takes over {needed.description}, which must have one writer"
         if (old.spec.name, step.spec.name) in self._known.refused:
-            return f"{key} takes over its published port, IP address or redirect"
+            return f"{key} takes over {_taken_over(old.spec, step.spec)}"
         if (names := self._change.taken_names(old.spec, step)) and self._starts_others(step):
             return f"{key} takes over its name {min(names)}"
         if self._may_take_port(old.spec, step):
@@ -91,6 +96,29 @@ class Conflicts:
         )
 
 
+def published_ports(spec: ServiceSpec) -> set[str]:
+    """Return the ports that a service publishes in either mode, as `8080/tcp`."""
+    ports = (*endpoint_of(spec).ports, *host_ports(spec))
+    return {f"{p.published_port}/{protocol_of(p)}" for p in ports if p.published_port}
+
+
+def _taken_over(old: ServiceSpec, new: ServiceSpec) -> str:
+    """Name what two services cannot both have."""
+    if ports := published_ports(old) & published_ports(new):
+        return f"its published port {min(ports)}"
+    for network in map(NetworkID, aliases_of(old)):
+        before, after = (
+            {
+                *fixed_addresses(spec.task_template, network),
+                fixed_mac(spec.task_template, network),
+            }
+            for spec in (old, new)
+        )
+        if shared := (before & after) - {""}:
+            return f"its fixed address {min(shared)}"
+    return "its redirect"
+
+
 def has_reservations(spec: ServiceSpec) -> bool:
     """Whether the service's tasks reserve CPUs, memory or generic resources."""
     resources = spec.task_template.resources
@@ -114,8 +142,7 @@ def _is_exclusive(spec: ServiceSpec) -> bool:
 
 def _stops_first_by_choice(spec: ServiceSpec) -> bool:
     """The default order of a service with a volume protects only that volume."""
-    default = default_update_config(UpdateOrder.STOP_FIRST, FailureAction.ROLLBACK)
-    is_for_files = spec.update_config == default and not can_overlap(spec)
+    is_for_files = spec.update_config == DEFAULT_STOP_FIRST and not can_overlap(spec)
     return update_rule(spec).order is UpdateOrder.STOP_FIRST and not is_for_files
 
 
@@ -139,14 +166,14 @@ def _storage_in_use(view: View, service: Service) -> set[Storage]:
     return {*anonymous, *(storage for spec in specs if spec for storage in _written(spec))}
 
 
-def _is_same(one: Storage, other: Storage) -> bool:
+def _is_same(first: Storage, other: Storage) -> bool:
     """Whether two mounts may have files in common."""
-    if one.type != other.type:
+    if first.type != other.type:
         return False
-    if one.type == "volume":
-        if not may_be_same(one.source, other.source):
+    if first.type == "volume":
+        if not may_be_same(first.source, other.source):
             return False
-        paths = [posixpath.normpath(f"/{storage.subpath}") for storage in (one, other)]
+        paths = [posixpath.normpath(f"/{storage.subpath}") for storage in (first, other)]
     else:
-        paths = [one.source, other.source]
+        paths = [first.source, other.source]
     return is_within(*paths) or is_within(*reversed(paths))

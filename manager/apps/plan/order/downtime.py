@@ -2,19 +2,25 @@
 
 from collections.abc import Iterator
 
-from manager.apps.plan.order.change import AppChange, Circumstances, names_on
+from manager.apps.plan.order.change import AppChange, Circumstances
+from manager.apps.plan.order.conflicts import published_ports
 from manager.apps.plan.order.drops import Drops
-from manager.apps.plan.order.early_requests import added_sidecar_gap, kept_route_gap
+from manager.apps.plan.order.early_requests import kept_route_gap
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.ingress.handover import takes_domain
-from manager.state.kept_networks import aliases_of, described, missing_in
+from manager.state.kept_networks import aliases_of, described, missing_in, names_on
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import downtime_warning
-from shoal.model.defaults import endpoint_of, host_ports, is_job, mode_of, protocol_of
+from shoal.model.defaults import (
+    endpoint_of,
+    host_ports,
+    ingress_ports,
+    is_job,
+    mode_of,
+    protocol_of,
+)
 from shoal.model.formats.wording import first_names
 from shoal.model.sidecars import network_owner, owner_names
-from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
 
@@ -36,9 +42,7 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
     if known.stops_app or step.action in (Action.REMOVE, Action.RECREATE):
         return True
     drops_names = missing_in(step.spec, change.present_aliases(step))
-    return bool(
-        drops_names or _why_down(change, known, step) or added_sidecar_gap(change, step)
-    )
+    return bool(drops_names or _why_down(change, known, step))
 
 
 def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
@@ -67,6 +71,16 @@ def _left_owner(change: AppChange, step: ServiceStep) -> str:
     return short_name(owner.spec) if owner is not None else ""
 
 
+def _port_leaving_host_mode(step: ServiceStep) -> int:
+    """Return a port that old tasks have on their nodes, and the routing mesh gets; else 0."""
+    old = host_ports(step.before.spec) if step.before else ()
+    held = {(port.published_port, protocol_of(port)) for port in old}
+    new = ingress_ports(endpoint_of(step.spec).ports)
+    return min(
+        (p.published_port for p in new if (p.published_port, protocol_of(p)) in held), default=0
+    )
+
+
 class _Forecast:
     def __init__(self, change: AppChange, known: Circumstances, drops: Drops) -> None:
         self._change = change
@@ -74,16 +88,9 @@ class _Forecast:
         self._drops = drops
 
     def gaps(self, step: ServiceStep) -> Iterator[str]:
-        change = self._change
-        if step.spec.name in self._known.listening and change.running(step):
-            yield from self._server_gaps(step)
-        elif step.action is Action.CREATE and not self._known.stops_app:
-            gap = added_sidecar_gap(change, step)
-            if gap and takes_domain(change.view, step.spec):
-                yield gap
-
-    def _server_gaps(self, step: ServiceStep) -> Iterator[str]:
         name = step.spec.name
+        if name not in self._known.listening or not self._change.running(step):
+            return
         if self._known.stops_app:
             yield "it is unavailable while the app is stopped and its data is replaced"
         elif step.action is Action.REMOVE:
@@ -95,8 +102,11 @@ class _Forecast:
                 yield (
                     why if is_moved else f"it is unavailable until its new task is ready: {why}"
                 )
-            elif gap := added_sidecar_gap(self._change, step):
-                yield gap
+            elif port := _port_leaving_host_mode(step):
+                yield (
+                    f"port {port} is unavailable for a moment on each node, because the routing"
+                    " mesh can take it only after the old task has stopped"
+                )
             if gap := kept_route_gap(self._change, step, self._drops.orders[name].kept):
                 yield gap
             yield from self._port_gaps(step)
@@ -105,12 +115,15 @@ class _Forecast:
 
     def _port_gaps(self, step: ServiceStep) -> Iterator[str]:
         """A port that no service publishes any more is meant to close."""
-        old, new = _published(step.before.spec) if step.before else set(), _published(step.spec)
+        old, new = (
+            published_ports(step.before.spec) if step.before else set(),
+            published_ports(step.spec),
+        )
         for port in sorted(old - new):
             takers = [
                 short_name(other.spec)
                 for other in self._change.steps.values()
-                if other.action is not Action.REMOVE and port in _published(other.spec)
+                if other.action is not Action.REMOVE and port in published_ports(other.spec)
             ]
             if takers:
                 yield (
@@ -155,8 +168,3 @@ class _Forecast:
                 " this deploy changes its networks or aliases alone. To avoid that, deploy"
                 " them together"
             )
-
-
-def _published(spec: ServiceSpec) -> set[str]:
-    ports = (*endpoint_of(spec).ports, *host_ports(spec))
-    return {f"{p.published_port}/{protocol_of(p)}" for p in ports if p.published_port}

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.apps.plan.canary.live_changes import with_dependencies
-from manager.apps.plan.order.change import AppChange, Circumstances, names_on
+from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import Conflicts
 from manager.apps.plan.order.stop_first import keeps_data, why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
@@ -26,6 +26,7 @@ from manager.state.kept_networks import (
     kept_aliases,
     merged,
     missing_in,
+    names_on,
 )
 from manager.state.lifecycle.roles import is_reachable
 from manager.state.stop_times import stop_limit
@@ -91,6 +92,8 @@ class Drops:
         if is_server and conflicts:
             self.first[name] = next(iter(conflicts.values()))
             self._cut_off_callers(dropped)
+            if self._may_return(dropped, [change.steps[other] for other in conflicts]):
+                self._set(name, old_spec=dropped.spec, successors=tuple(conflicts))
             needed = with_dependencies(change.steps, conflicts) - {name, *conflicts}
             if needed and not self._known.stops_app:
                 callers = self._new_callers_of_names(dropped) - needed - conflicts.keys()
@@ -98,6 +101,16 @@ class Drops:
         for other, step in change.steps.items():
             if other in conflicts or step.action is Action.CREATE:
                 self._set(other, awaits_removals=True)
+
+    def _may_return(self, dropped: ServiceStep, successors: list[ServiceStep]) -> bool:
+        """Whether a failure may bring it back: neither side has data that might be migrated."""
+        view = self._change.view
+        return not (self._known.stops_app or keeps_data(view, dropped)) and all(
+            step.action is Action.CREATE
+            and not data_mounts(step.spec)
+            and update_rule(step.spec).failure_action is FailureAction.ROLLBACK
+            for step in successors
+        )
 
     def _new_callers_of_names(self, dropped: ServiceStep) -> set[str]:
         """Return the new services that would reach a dropped one instead of its successor."""
@@ -200,7 +213,7 @@ class Drops:
         A hold has no end, so there a second stop is the smaller harm.
         """
         view, known = self._change.view, self._known
-        if not (known.can_keep_networks and has_own_networks(step.spec) and step.before):
+        if not (known.has_new_managers and has_own_networks(step.spec) and step.before):
             return False
         if identity in aliases_of(step.spec):
             return True

@@ -1,6 +1,6 @@
 """Forecasts the requests that reach a new task which cannot answer them. Pure.
 
-A spec does not show on which ports a program will listen, so the rollout cannot wait for these.
+A spec does not show on which ports a program will listen, so the rollout cannot wait for them.
 """
 
 from manager.apps.plan.order.change import AppChange
@@ -8,38 +8,10 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.ingress.backends import backend_port
 from manager.ingress.handover import targets_of
 from manager.state.kept_networks import aliases_of
-from manager.state.lifecycle.roles import is_reachable
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import is_job
-from shoal.model.formats.wording import first_names
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of
-from shoal.model.sidecars import network_owner
-
-_NAMED = 5
-
-
-def added_sidecar_gap(change: AppChange, step: ServiceStep) -> str:
-    """Return the gap of a service whose new tasks may call a sidecar that is new; else "".
-
-    A sidecar with a domain of its own is taken to be a frontend, which its owner does not call.
-    """
-    if not (step.action is Action.CREATE or step.replaces_tasks):
-        return ""
-    added = sorted(
-        short_name(other.spec)
-        for other in change.network_sidecars.get(step.spec.name, ())
-        if other.before is None or network_owner(other.before.spec) != step.spec.name
-        if not (is_job(other.spec) or is_reachable(other.spec))
-    )
-    if not added:
-        return ""
-    return (
-        f"requests that need its new sidecar {first_names(added, _NAMED)} fail until that"
-        " listens, because new tasks do not wait for an added sidecar. To avoid that, add the"
-        " sidecar one deploy earlier"
-    )
 
 
 def kept_route_gap(change: AppChange, step: ServiceStep, kept_networks: NamesByNetwork) -> str:

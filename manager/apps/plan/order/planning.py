@@ -1,7 +1,7 @@
 """Adds the order of its steps, and the warnings about downtime, to a plan."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -10,10 +10,11 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import after_changes, fits_dry_run
 from manager.apps.plan.order.additions import with_providers
 from manager.apps.plan.order.change import AppChange, Circumstances
-from manager.apps.plan.order.conflicts import has_reservations
+from manager.apps.plan.order.conflicts import DEFAULT_STOP_FIRST, has_reservations
 from manager.apps.plan.order.downtime import downtime, may_be_interrupted
 from manager.apps.plan.order.drops import Drops
 from manager.apps.plan.order.refusals import refused_pairs
+from manager.apps.plan.order.stop_first import gets_first_volume
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
@@ -32,6 +33,7 @@ from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
 from shoal.model.ids import IdSource
 from shoal.model.objects import Service
+from shoal.model.shoal_labels import OVERLAP
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
@@ -49,12 +51,24 @@ async def with_order(
         is_held=target.intent.canary.holds,
         is_whole=target.is_whole,
         left_out=frozenset(s.name for s in (target.deploy.unchosen if target.deploy else ())),
+        may_start_first=_may_start_first(target),
         # COMPAT(peer 0.6): A leader before 0.7 would neither apply nor end a kept network.
-        can_keep_networks=managers_have(view, Capability.KEPT_NETWORKS),
+        has_new_managers=managers_have(view, Capability.KEPT_NETWORKS),
     )
     ordering = _Ordering(view, (*plan.placement_changes, *plan.all_changes), now, ids)
     steps, warnings = await ordering.of(plan.services, known, ask)
     return replace(plan, services=steps, warnings=(*plan.warnings, *warnings))
+
+
+def _may_start_first(target: Target) -> frozenset[str]:
+    """A project leaves the default unset, and the spec of an earlier version has it."""
+    default = None if target.deploy else DEFAULT_STOP_FIRST
+    return frozenset(
+        name
+        for name, service in target.app.services.items()
+        if (config := service.spec.update_config) == default
+        or (config is not None and config.order == UpdateOrder.START_FIRST)
+    )
 
 
 async def update_downtime(
@@ -98,7 +112,7 @@ class _Ordering:
         """Return what the store shows, and the services about which nodes must be asked."""
         after = Draft(self._view)
         after.apply(self._changes)
-        change = AppChange(self._view, after, steps)
+        change = self._with_first_volumes(AppChange(self._view, after, steps), known)
         known = self._with_room(change, known)._replace(refused=refused_pairs(change))
         servers = {s.spec.name for s in steps if s.before and is_reachable(s.before.spec)}
         affected = [s for s in change.steps.values() if may_be_interrupted(change, known, s)]
@@ -115,6 +129,26 @@ class _Ordering:
         ]
         return change, known._replace(listening=frozenset(servers)), unknown
 
+    def _with_first_volumes(self, change: AppChange, known: Circumstances) -> AppChange:
+        """Let a task with its service's first volume start first, if there is room."""
+        names = {
+            name
+            for name, step in change.steps.items()
+            if name in known.may_start_first and gets_first_volume(change, step)
+        }
+        if not (names and known.has_new_managers and fits_dry_run(self._view, self._changes)):
+            return change
+        changes = [_as_start_first(planned, names) for planned in self._changes]
+        later = after_changes(self._view, changes, self._now, self._ids)
+        names -= _without_room(later, names)
+        steps = (
+            replace(step, order=replace(step.order, starts_first=True))
+            if name in names and not self._has_exchanged(later, step)
+            else step
+            for name, step in change.steps.items()
+        )
+        return AppChange(change.view, change.after, steps)
+
     def _with_room(self, change: AppChange, known: Circumstances) -> Circumstances:
         """Run the scheduler on a copy of the cluster, if the plan may lack room."""
         steps = [step for step in change.steps.values() if change.running(step)]
@@ -122,7 +156,7 @@ class _Ordering:
         reserving = [s for s in steps if s.replaces_tasks and has_reservations(s.spec)]
         if not (dropped or reserving) or not fits_dry_run(self._view, self._changes):
             return known
-        beside = [one for one in self._changes if one.object.id not in dropped]
+        beside = [planned for planned in self._changes if planned.object.id not in dropped]
         later = after_changes(self._view, beside, self._now, self._ids)
         crowded = _without_room(later, change.steps) if dropped else frozenset()
         in_place = self._in_place(later, reserving)
@@ -140,12 +174,24 @@ class _Ordering:
 
     def _stopped_first(self, later: View, step: ServiceStep) -> bool:
         """Whether a start-first update had to stop an old task to make room."""
-        if step.before is None or update_rule(step.spec).order is UpdateOrder.STOP_FIRST:
-            return False
-        return any(
+        is_start_first = update_rule(step.spec).order is UpdateOrder.START_FIRST
+        return is_start_first and self._has_exchanged(later, step)
+
+    def _has_exchanged(self, later: View, step: ServiceStep) -> bool:
+        return step.before is not None and any(
             is_prepared_first(task) and not self._view.task(task.id)
             for task in later.tasks_of_service(step.before.id)
         )
+
+
+def _as_start_first(change: Change, names: Container[str]) -> Change:
+    service = change.object
+    if not (isinstance(change, Update) and isinstance(service, Service)):
+        return change
+    config = replace(DEFAULT_STOP_FIRST, order=UpdateOrder.START_FIRST.value)
+    labels = {**service.spec.labels, OVERLAP: "true"}
+    spec = replace(service.spec, update_config=config, labels=labels)
+    return Update(replace(service, spec=spec)) if spec.name in names else change
 
 
 def _decide(

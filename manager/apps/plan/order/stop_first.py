@@ -2,9 +2,12 @@
 
 from manager.apps.plan.order.change import AppChange
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.service_specs import can_overlap
+from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.state.member_groups import group_of
+from manager.state.rollout_order import is_stateless
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import (
@@ -19,7 +22,7 @@ from shoal.model.defaults import (
 from shoal.model.run_options import run_options
 from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.shoal_labels import OVERLAP, is_on
-from shoal.model.sidecars import network_owner
+from shoal.model.sidecars import is_sidecar, network_owner
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateOrder
 from shoal.model.volumes.data_mounts import data_mounts
@@ -31,6 +34,22 @@ def keeps_data(view: View, step: ServiceStep) -> bool:
     """Whether the service has data that only one task at a time may open."""
     has_files = data_mounts(step.spec) and not is_on(step.spec.labels, OVERLAP)
     return bool(has_files or adopted_volumes(view, step.before))
+
+
+def gets_first_volume(change: AppChange, step: ServiceStep) -> bool:
+    """Whether an update is stop-first only for files that none of its old tasks writes."""
+    view, spec = change.view, step.spec
+    if step.action is not Action.UPDATE or step.before is None or not change.old_tasks(step):
+        return False
+    if is_sidecar(spec) or adopted_volumes(view, step.before) or group_of(change.after, spec):
+        return False
+    tasks = (task for task in view.tasks_of_service(step.before.id) if not task.ended)
+    return (
+        not can_overlap(spec)
+        and can_overlap(with_mounts(spec, ()))
+        and all(is_stateless(task.service_spec) for task in tasks)
+        and is_stateless(step.before.spec)
+    )
 
 
 def why_all_stop(change: AppChange, step: ServiceStep, *, is_in_place: bool) -> str:
@@ -46,7 +65,8 @@ def why_all_stop(change: AppChange, step: ServiceStep, *, is_in_place: bool) -> 
         count = min(count, replicas_of(spec))
     if not count:
         return ""
-    if starts_first(change.view, service, slot_key_of(running[0])) and not is_in_place:
+    overlaps = starts_first(change.view, service, slot_key_of(running[0]))
+    if (overlaps or step.order.starts_first) and not is_in_place:
         return ""
     if count > 1 and not 0 < update_rule(spec).parallelism < count:
         return (

@@ -61,7 +61,7 @@ def with_port_hint(view: View, outcome: str, trouble: Trouble) -> str:
         for other in view.services_of_app(app_of(spec.labels))
         if other.id != task.service_id and not is_global(other.spec)
         if is_on_host_network(other.spec.task_template) or host_ports(other.spec)
-        if any(one.node_id == node.id for one in live_tasks(view, [other.spec.name]))
+        if any(task.node_id == node.id for task in live_tasks(view, [other.spec.name]))
     )
     if not others:
         return outcome

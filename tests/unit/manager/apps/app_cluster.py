@@ -185,7 +185,10 @@ class AppCluster:
         async def send(event: DeployEvent) -> None:
             events.append(event)
 
-        await (await (deployer or self._deployer).begin(target, patience)).run(send)
+        async def announce(notice: str) -> None:
+            await send(DeployEvent(notice=notice))
+
+        await (await (deployer or self._deployer).begin(target, patience, announce)).run(send)
         assert events[-1].verdict is not None
         return events[-1].verdict
 

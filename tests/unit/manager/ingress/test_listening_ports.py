@@ -17,6 +17,7 @@ from shoal.model.ids import NodeID
 from shoal.model.ingress.port_readiness import IMAGE_PORT
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
@@ -29,7 +30,10 @@ class Backends:
     def __init__(self, shop: AppCluster) -> None:
         self.shop = shop
         self.ports: list[int] | None = [80]
+        self.own_ports: list[int] = []
         self.asked = 0
+        self.answered = asyncio.Event()
+        self.answered.set()
         self.networks = NetworkAssignments()
         report = shop.report
 
@@ -43,8 +47,11 @@ class Backends:
         shop.memory.listen(lambda events: [self.networks.note(e, shop.memory) for e in events])
 
     async def answer(self, node: NodeID, path: str, _: Mapping[str, str]) -> tuple[int, bytes]:
-        assert self.shop.memory.task(path.rpartition("/")[2]).node_id == node
+        assert self.shop.memory.task(path.rpartition("/")[2].partition("?")[0]).node_id == node
         self.asked += 1
+        await self.answered.wait()
+        if path.endswith("?own=1"):
+            return 200, encode(self.own_ports)
         return (404, b"{}") if self.ports is None else (200, encode(self.ports))
 
     def wait_of(self, name: str) -> RoutedPorts | None:
@@ -77,7 +84,9 @@ def with_backends(test: Callable[[Backends], Awaitable[None]]) -> Callable[[], N
         backends = Backends(shop)
 
         def build(context):
-            return ListeningPortsFinder(shop.memory, context.commit, backends.answer).reconcile
+            return ListeningPortsFinder(
+                shop.memory, context.commit, backends.answer, context.events
+            ).reconcile
 
         controller = run_controller("listening ports", shop.manager.kv, shop.memory, build)
         async with asyncio.TaskGroup() as group:
@@ -185,7 +194,9 @@ async def test_published_port_reaches_each_task_on_its_own_port(backends: Backen
 
     def targets() -> dict[int, list[int]]:
         ports = shared_assignments(shop.memory).ingress.ports
-        return {port.published: sorted(one.port for one in port.backends) for port in ports}
+        return {
+            port.published: sorted(backend.port for backend in port.backends) for port in ports
+        }
 
     await shop.deploy(web("slow", (8000, 80)))
     deploying = shop.start(shop.deploy(web("slow", (8000, 8080), (9000, 90), (8001, 80))))
@@ -216,13 +227,44 @@ async def test_further_and_restarted_replicas_wait_for_the_ports_of_a_running_on
 
 
 @with_backends
-async def test_sidecar_that_follows_its_owner_waits_for_the_ports_of_the_old_pair(
+async def test_sidecar_that_follows_its_owner_waits_only_for_its_own_ports(
     backends: Backends,
 ) -> None:
-    backends.ports, side = [80, 9000], {"image": "slow", "network_mode": "service:web"}
+    backends.ports, backends.own_ports = [80, 9000], [9000]
+    side = {"image": "slow", "network_mode": "service:web"}
     await backends.shop.deploy(project(web="one", side=side))
     found = await backends.wait_in_deploy("side", project(web="two", side=side))
-    assert found == replace(waits_for(80, 9000), shares_network=True)
+    assert found == replace(waits_for(9000), is_sidecar=True)
+
+
+@with_backends
+async def test_new_task_waits_for_an_added_sidecar_and_that_for_any_port(
+    backends: Backends,
+) -> None:
+    shop, side = backends.shop, {"image": "slow", "network_mode": "service:web"}
+    backends.ports = []
+    await shop.deploy(project(web="one"))
+    deploying = shop.start(shop.deploy(project(web="hung", side=side), timeout=100))
+    await asyncio.sleep(8)
+    assert backends.wait_of("web") == RoutedPorts(sidecars=("side",), sidecars_within=600)
+    assert backends.wait_of("side") == RoutedPorts(expected_within=30, is_sidecar=True)
+    await asyncio.sleep(30)
+    assert backends.wait_of("web") is None
+    await deploying
+
+
+@with_backends
+async def test_owner_is_rolled_back_if_its_added_sidecar_fails(backends: Backends) -> None:
+    shop = backends.shop
+    await shop.deploy(project(web="one"))
+    old = shop.running("web")
+    side = {"image": "crash", "network_mode": "service:web", "restart": "always"}
+    waiting = TaskStatus(state=TaskState.STARTING, err=Why.NO_SIDECAR_YET("side").text)
+    shop.start_fault = lambda task: waiting if task.service_spec.name == "shop_web" else None
+    began = asyncio.get_running_loop().time()
+    assert not (await shop.deploy(project(web="two", side=side))).succeeded
+    assert asyncio.get_running_loop().time() - began < 150  # a new service may exit for 120 s
+    assert (shop.images()["web"], shop.running("web")) == ("one", old)
 
 
 @with_backends
@@ -237,3 +279,18 @@ async def test_restart_expects_the_ports_of_the_present_release(backends: Backen
     )
     await asyncio.sleep(10)
     assert backends.wait_of("api") == waits_for(81)
+
+
+@with_backends
+async def test_backend_that_takes_a_name_waits_for_the_ports_of_its_holder(
+    backends: Backends,
+) -> None:
+    await backends.shop.deploy(project(api="one"))
+    core = {"image": "slow", "networks": {"default": {"aliases": ["api"]}}}
+    document = project(core=core) | {"networks": {"default": {}}}
+    backends.answered.clear()
+    waiting = backends.shop.start(backends.wait_in_deploy("core", document))
+    await asyncio.sleep(1)
+    assert backends.wait_of("core") == RoutedPorts(expected_within=3)
+    backends.answered.set()
+    assert await waiting == waits_for(80)

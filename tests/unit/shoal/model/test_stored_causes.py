@@ -93,6 +93,10 @@ RELEASED = {
     "config site: bad template": Why.BAD_CONFIG("site", "bad template"),
     "there is no shoal.run.gpus: cpuset, ipc": Why.UNKNOWN_RUN_OPTION("gpus", "cpuset, ipc"),
     "waiting for port 80: the program does not listen yet": Why.NOT_LISTENING("80"),
+    "started, but its expected ports are not open": Why.STARTED_WITHOUT_PORTS(),
+    "waiting for its new sidecar db to be ready (for up to 30 s)": Why.NO_SIDECAR_YET(
+        "db", "(for up to 30 s)"
+    ),
     "waiting for port 80: the program listens on other ports (0.0.0.0:81); if": Why.OTHER_PORT(
         "80", "(0.0.0.0:81); if"
     ),

@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
-from manager.state.keyed_changes import put
-from shoal.model.apps.listening_ports import Listening, ListeningPorts
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from tests.unit.manager.apps.app_cluster import after, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
 from tests.unit.manager.apps.lifecycle.test_early_exits import exit_until
@@ -58,9 +58,14 @@ async def test_client_that_only_names_its_database_is_not_rolled_back(shop) -> N
 @simulated
 async def test_database_that_outlasts_the_wait_for_its_port_gets_more_time(shop) -> None:
     await shop.deploy(release(1))
-    ports = {"shop_db": Listening(ports=(5432,), spec_version=2)}
-    record = ListeningPorts(id=ListeningPorts.id_for("shop"), services=ports)
-    await shop.manager.write(put(shop.memory, record))
+    report = shop.report
+
+    async def report_closed_ports(task, status, delay=0) -> None:
+        if task.service_spec.name == "shop_db" and status.state is TaskState.RUNNING:
+            status = replace(status, message=Why.STARTED_WITHOUT_PORTS().text)
+        await report(task, status, delay)
+
+    shop.report = report_closed_ports
     began = shop.manager.clock.now()
     exit_until(shop, "api", lambda: (shop.manager.clock.now() - began).seconds > 70)
     assert (await shop.deploy(release(2))).succeeded

@@ -1,10 +1,13 @@
 """Deploys of projects with `network_mode: service:`, `pid` and `ipc`."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from manager.apps.compose.conversion import convert
+from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from shoal.model.changes import Delete
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import run_options
@@ -118,3 +121,26 @@ async def test_sidecar_deploy_is_rejected_with_old_node(cluster: AppCluster) -> 
     cluster.agent_version = "0.2.0"
     with pytest.raises(InvalidArgument, match="client uses a namespace of another service"):
         await cluster.deploy(pair())
+
+
+@simulated
+async def test_owner_gets_requests_when_the_sidecar_that_it_waited_for_is_removed(
+    shop: AppCluster,
+) -> None:
+    assignments = NetworkAssignments()
+    await shop.deploy(pair(client="slow"))
+    (attachment,) = shop.service("vpn").spec.task_template.networks
+    shop.memory.listen(lambda events: [assignments.note(e, shop.memory) for e in events])
+
+    def serving() -> set[str]:
+        endpoints = assignments.of(shop.memory, attachment.target).endpoints.values()
+        return {endpoint.task_id for endpoint in endpoints if endpoint.serving}
+
+    old = serving()
+    deploying = shop.start(shop.deploy(pair(vpn="vpn:2", client="slow")))
+    await asyncio.sleep(10)
+    assert serving() == old
+    await shop.manager.write(Delete(shop.service("client")))
+    await asyncio.sleep(5)
+    assert serving() == shop.running("vpn") != old
+    await deploying

@@ -134,37 +134,10 @@ def sidecar(owner="web", **more):
 
 
 @simulated
-async def test_sidecar_that_comes_with_new_tasks_of_its_owner_is_announced(shop):
+async def test_added_sidecar_causes_no_downtime(shop):
     await shop.deploy(app(web=SITE))
-    (gap,) = await planned(shop, app(web=SITE | NEW_IMAGE, cache=sidecar()))
-    assert gap == (
-        "web: requests that need its new sidecar cache fail until that listens, because new"
-        " tasks do not wait for an added sidecar. To avoid that, add the sidecar one deploy"
-        " earlier"
-    )
-    renamed = await planned(shop, app(site=SITE, cache=sidecar("site")))
-    assert renamed == [gap.replace("web:", "site:")]
-
-    await shop.deploy(app(web=SITE, cache=sidecar()))
-    assert not announced(shop)
-    await shop.deploy(app(web=SITE | NEW_IMAGE, cache=sidecar()))
-    assert not announced(shop)
-    await shop.deploy(app(web=SITE), remove_orphans=True)
-    await shop.rollback()
-    assert announced(shop) == [gap]
-
-
-@simulated
-async def test_added_sidecar_that_no_request_waits_for_is_not_announced(shop):
-    await shop.deploy(app(web=SITE, worker="worker"))
-    other_site = SITE | {"x-shoal-domain": "blog.test:80"}
-    for added in (
-        {"worker": "worker:2", "cache": sidecar("worker")},
-        {"blog": other_site, "cache": sidecar("blog")},
-        {"admin": sidecar(**{"x-shoal-domain": "admin.test:9000"})},
-        {"setup": sidecar(deploy={"mode": "replicated-job"})},
-    ):
-        assert not await planned(shop, app(**{"web": SITE | NEW_IMAGE} | added))
+    assert not await planned(shop, app(web=SITE | NEW_IMAGE, cache=sidecar()))
+    assert not await planned(shop, app(site=SITE, cache=sidecar("site")))
 
 
 @pytest.mark.parametrize(

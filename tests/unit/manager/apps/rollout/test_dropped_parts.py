@@ -88,3 +88,31 @@ async def test_dropped_backend_stays_until_a_dropped_worker_has_stopped(cluster)
     assert (await shop.deploy(app(web=frontend(), api="api"), **REMOVING)).succeeded
     assert not visitors.failures
     assert names(shop) == {"web", "api"}
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_name_leads_to_the_successor_before_the_dropped_service_goes(removes):
+    """Otherwise a client could get a virtual IP that is gone when it connects."""
+
+    @with_canaries
+    async def run(cluster):
+        shop, assignments = cluster.shop, NetworkAssignments()
+        await shop.deploy(app(web=frontend(), api="api"))
+        shop.memory.listen(lambda events: [assignments.note(e, shop.memory) for e in events])
+        (attachment,) = shop.service("web").spec.task_template.networks
+
+        def leaving():
+            listed = assignments.of(shop.memory, attachment.target).services.values()
+            return [service.name for service in listed if service.is_leaving]
+
+        assert not leaving()
+        core = {"image": "slow", "networks": {"default": {"aliases": ["api"]}}}
+        deploy = shop.start(shop.deploy(app(web=frontend(), core=core), remove_orphans=removes))
+        await asyncio.sleep(10)
+        assert leaving() == ["shop_api"]
+        assert (await deploy).succeeded
+        assert leaving() == ([] if removes else ["shop_api"])
+        assert (await shop.rollback()).succeeded
+        assert not leaving()
+
+    run()

@@ -16,6 +16,7 @@ from tests.unit.manager.apps.rollout.test_change_order import (
     with_alias,
 )
 from tests.unit.manager.apps.rollout.visited_app import app, frontend
+from tests.unit.manager.apps.test_stop_and_start import stop
 
 
 async def kept(shop):
@@ -63,3 +64,18 @@ async def test_network_that_a_running_rollout_keeps_is_no_problem(cluster):
     assert shop.memory.all_keyed(KeptNetworks)
     assert not await kept(shop)
     assert (await deploy).succeeded
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_stop_ends_a_kept_network_unless_a_client_will_need_it_again(has_moved):
+    @with_canaries
+    async def run(cluster):
+        shop = cluster.shop
+        await shop.deploy(PLAIN)
+        assert not (await shop.deploy(BROKEN_MOVE)).succeeded
+        if has_moved:
+            assert (await shop.deploy(MOVED, services=("web",))).succeeded
+        await stop(shop)
+        assert bool(shop.memory.all_keyed(KeptNetworks)) is not has_moved
+
+    run()

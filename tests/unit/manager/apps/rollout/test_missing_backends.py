@@ -134,3 +134,17 @@ async def test_renamed_client_waits_for_shoal_too(shop: AppCluster) -> None:
     (failure,) = (await shop.deploy(renamed, timeout=30, remove_orphans=True)).failures
     assert "cannot reach db" in failure.message
     assert shop.running("web")
+
+
+@simulated
+async def test_renamed_worker_is_not_removed_before_shoal_is_back(shop: AppCluster) -> None:
+    await shop.deploy(site("one", **ON_DB))
+    await stop_shoal(shop)
+    renamed = site("two", **ON_DB)
+    renamed["services"]["mailer"] = renamed["services"].pop("web")
+    (failure,) = (await shop.deploy(renamed, timeout=30, remove_orphans=True)).failures
+    assert "cannot reach db" in failure.message
+    assert shop.running("web")
+    await start_shoal(shop)
+    assert (await shop.deploy(renamed, remove_orphans=True)).succeeded
+    assert shop.images().keys() == {"db", "mailer"}

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from manager.ingress.handover import routes_in_effect
 from shoal.model.api.apps.canaries import CanaryOptions
 from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.rollout.test_change_order import REMOVING, names, visited
@@ -109,7 +110,7 @@ async def test_server_waits_for_a_dependency_that_replaces_another_server(cluste
     await shop.deploy(app(web=server(), api=server(9000)))
     edited = app(site=server(b=HEALTHY), b=server(9000, "hung"))
     assert not (await replace_with(shop, edited, timeout=30)).succeeded
-    assert names(shop) == {"web", "b"}
+    assert names(shop) == {"web", "api"}  # api has returned in the place of b
 
 
 @with_canaries
@@ -140,3 +141,28 @@ async def test_hold_that_needs_a_moved_volume_does_not_wait_for_deferred_steps(c
     assert (await replace_with(shop, edited, canary=CanaryOptions(preview=True))).is_held
     assert (await cluster.decide("promote")).succeeded
     assert names(shop) == set(edited["services"])
+
+
+@with_canaries
+async def test_removed_server_returns_when_its_successor_fails(cluster):
+    shop, api = cluster.shop, {"api": "api"}
+    await shop.deploy(app(web=frontend(**port()), **api))
+    broken = app(site=frontend(image="crash", restart="always", **port()), **api)
+    verdict = await replace_with(shop, broken)
+    assert [failure.service for failure in verdict.failures] == ["site"]
+    assert "site takes over its published port 8000/tcp" in shop.notices
+    assert "service web is not in the new version, but is created again" in shop.notices
+    assert names(shop) == {"web", "api"}
+    assert shop.running("web")
+    assert routes_in_effect(shop.memory, [shop.service("web")], "shop")["shop_web"].routers
+    assert (await replace_with(shop, app(site=frontend(**port()), **api))).succeeded
+    assert names(shop) == {"site", "api"}
+
+
+@with_canaries
+async def test_removed_server_does_not_return_to_data_that_its_successor_had(cluster):
+    shop = cluster.shop
+    await shop.deploy(app(web=server() | {"volumes": volume()}))
+    broken = app(site=server(image="crash") | {"volumes": volume(), "restart": "always"})
+    assert not (await replace_with(shop, broken)).succeeded
+    assert names(shop) == {"site"}

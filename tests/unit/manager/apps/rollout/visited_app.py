@@ -91,7 +91,9 @@ class Visitors:
         return task.status.state is TaskState.RUNNING and name.startswith(f"{APP}_")
 
     def reaches(self, task: Task, host: str) -> bool:
-        networks = (self._assignments.of(self._memory, one.network_id) for one in task.networks)
+        networks = (
+            self._assignments.of(self._memory, joined.network_id) for joined in task.networks
+        )
         return any(
             endpoint.serving and endpoint.service_id == service.service_id
             for network in networks
@@ -106,11 +108,11 @@ class Visitors:
         assert not memory.all_keyed(KeptNetworks)
         assert not memory.all_keyed(RolloutOrder)
         for service in memory.services_of_app(APP):
-            wanted = {one.target: one for one in service.spec.task_template.networks}
+            wanted = {joined.target: joined for joined in service.spec.task_template.networks}
             for task in memory.tasks_of_service(service.id):
-                assert not task.wanted or {one.network_id for one in task.networks} == set(
-                    wanted
-                )
+                assert not task.wanted or {
+                    joined.network_id for joined in task.networks
+                } == set(wanted)
             for identity, attachment in wanted.items():
                 listed = self._assignments.of(memory, identity).services
                 names = set(listed[f"{identity}/{service.id}"].aliases)

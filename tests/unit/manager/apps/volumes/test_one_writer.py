@@ -6,6 +6,7 @@ import pytest
 
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.plan.test_risks import database, mount
 
 SLOW = {"image": "lingering", "stop_grace_period": "10m"}
@@ -86,3 +87,44 @@ async def test_swap_ends_while_an_earlier_deploy_rolls_both_back(shop: AppCluste
         verdict = await shop.deploy(both("web", a="two", b="one"))
     assert verdict.succeeded, verdict
     assert not any(shared)
+
+
+def uploads(image: str, **more) -> dict:
+    web = {"image": image, "volumes": [mount()], "x-shoal-domain": "shop.test:80", **more}
+    return project(web=web) | {"volumes": {mount()["source"]: {}}}
+
+
+@pytest.mark.parametrize("is_chosen", [False, True])
+def test_task_with_the_first_volume_starts_first_unless_the_user_says_no(is_chosen) -> None:
+    @with_canaries
+    async def run(cluster) -> None:
+        shop = cluster.shop
+        await shop.deploy(project(web={"image": "web", "x-shoal-domain": "shop.test:80"}))
+        old, config = shop.running("web"), {"order": "stop-first", "failure_action": "rollback"}
+        deploy = {"update_config": config} if is_chosen else {}
+        deploying = shop.start(shop.deploy(uploads("slow", deploy=deploy)))
+        await asyncio.sleep(20)
+        assert shop.running("web") == (set() if is_chosen else old)
+        assert (await deploying).succeeded
+        assert ("downtime" in shop.notices) is is_chosen
+
+    run()
+
+
+@with_canaries
+async def test_second_deploy_during_the_first_volume_keeps_one_writer(cluster) -> None:
+    shop = cluster.shop
+    await shop.deploy(project(web="web"))
+    writers = []
+
+    def count(_events):
+        own = shop.memory.tasks_of_service(shop.service("web").id)
+        tasks = (task for task in own if task.spec.container_spec.mounts)
+        writers.append(sum(t.status.state >= TaskState.STARTING and not t.ended for t in tasks))
+
+    shop.memory.listen(count)
+    first = shop.start(shop.deploy(uploads("slow")))
+    await asyncio.sleep(10)
+    assert (await shop.deploy(uploads("slow:2"))).succeeded
+    await first
+    assert max(writers) == 1

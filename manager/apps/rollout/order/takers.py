@@ -33,11 +33,13 @@ class Takers:
         early = [name for name in takers if self._services[name].precedes_promotion]
         blocked = _reached([server], self._waiters.__getitem__)
         failed, unfinished = set[str](), set[str]()
-        for name in _reached(early or takers, lambda one: self._required(one) & blocked):
+        for name in _reached(early or takers, lambda step: self._required(step) & blocked):
             if self._steps[name].action in (Action.REMOVE, Action.KEEP):
                 continue
             needed = {name, *(self._required(name) - blocked)}
-            failed.update(one for one in needed if self._services[one].phase is Phase.FAILED)
+            failed.update(
+                other for other in needed if self._services[other].phase is Phase.FAILED
+            )
             unfinished.update(set(self._unready(name)) - blocked)
         if failed:
             return Needed(Need.LASTING, tuple(sorted(failed)))
@@ -46,7 +48,7 @@ class Takers:
         )
 
     def _unready(self, name: str) -> Iterator[str]:
-        """Yield the steps for which one would wait now."""
+        """Yield the steps for which this one would wait now."""
         services = self._services
         yield from (giver for giver in self._givers(name) if not services[giver].is_done)
         for wait in self._steps[name].depends_on:
@@ -69,18 +71,18 @@ class Takers:
         return waiters
 
     def _awaited_by(self, name: str) -> Iterator[str]:
-        """Yield the steps that one may wait for. A server waits for what its takers do."""
+        """Yield the steps that this one may wait for. A server waits for what its takers do."""
         step = self._steps[name]
         yield from (wait.service for wait in step.depends_on)
         yield from self._givers(name)
         yield from step.order.takers
-        yield from (other for other, one in self._steps.items() if name in one.order.takers)
+        yield from (other for other, own in self._steps.items() if name in own.order.takers)
         for members in self._groups:
             if name in (names := [member.name for member in members]):
                 yield from names
 
     def _required(self, name: str) -> set[str]:
-        """Return the steps after whose failure one is skipped."""
+        """Return the steps after whose failure this one is skipped."""
         waits = self._steps[name].depends_on
         return {wait.service for wait in waits if wait.required} | self._givers(name)
 

@@ -3,26 +3,23 @@
 from collections.abc import Callable, Iterable
 from functools import cache
 
+from msgspec.structs import replace
+
 from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.order.takers import Takers
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
-from manager.apps.rollout.takers import Takers
 from manager.ingress.handover import holds_route
-from manager.state.kept_networks import aliases_of, described, kept_aliases
-from shoal.model.apps.change_order import KeptNetworks
-from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.formats.wording import first_names
-from shoal.model.objects import Service
-from shoal.model.rollouts import Phase
-from shoal.model.spec.service import ServiceSpec
+from shoal.model.rollouts import Phase, Trouble
 
 _NAMED = 5
 
 
 class Removals:
-    """The dropped services, networks and aliases of a rollout, during one step.
+    """The dropped services of a rollout, during one step.
 
     `is_deferred` tells whether a service waits for the promotion of a canary.
     """
@@ -39,7 +36,7 @@ class Removals:
             if service.is_removal and not at.rollout.steps[name].order.stays
             if not is_deferred(name)
         ]
-        self._need = cache(self._find_need)
+        self.need = cache(self._find_need)
 
     def _find_need(self, dropped: Dropped) -> Needed:
         states = {name: service.state for name, service in self._services.items()}
@@ -79,17 +76,17 @@ class Removals:
         return bool(left)
 
     def _need_of_clients(self, dropped: ServiceDecider) -> Needed:
-        needed, service = self._need(kind_of(dropped.step)), dropped.service
+        needed, service = self.need(kind_of(dropped.step)), dropped.service
         if needed.need is Need.NONE and service and holds_route(self._view, service):
             return self._need_of_route()
         return needed
 
     def _need_of_route(self) -> Needed:
         """The ingress may keep a route that the dropped service's spec no longer shows."""
-        others = {name: one for name, one in self._services.items() if not one.is_removal}
-        if failed := [name for name, one in others.items() if one.phase is Phase.FAILED]:
+        others = {name: own for name, own in self._services.items() if not own.is_removal}
+        if failed := [name for name, own in others.items() if own.phase is Phase.FAILED]:
             return Needed(Need.LASTING, tuple(failed))
-        unfinished = tuple(name for name, one in others.items() if not one.is_done)
+        unfinished = tuple(name for name, own in others.items() if not own.is_done)
         return Needed(Need.UNTIL_REPLACED if unfinished else Need.NONE, unfinished)
 
     def _leave(self, service: ServiceDecider, clients: str) -> None:
@@ -100,62 +97,26 @@ class Removals:
             " correction with --remove-orphans, to remove it"
         )
 
-    def release_networks(self) -> bool:
-        """End the kept networks and aliases that nobody needs; return whether none is open."""
-        if (stored := self._at.rollout.stored) is None:
-            return True
-        for other in self._view.services_of_app(stored.app):
-            if other.spec.name not in self._services:
-                self._report_kept(other)
-        done = [service for service in self._services.values() if service.is_done]
-        for service in done:
-            self._report_cut_off(service)
-        return all([self._release(service) for service in done])  # noqa: C419 - each one acts
-
-    def _release(self, own: ServiceDecider) -> bool:
-        view, service = self._view, own.service
-        if service is None or view.keyed(KeptNetworks, service.id) is None:
-            return True
-        if kept_aliases(view, service):
-            need, _ = self._need(Dropped.NAME)
-            if (
-                need is Need.LASTING
-                or own.phase is Phase.FAILED
-                or own.step.order.keeps_earlier
-            ):
-                self._report_kept(service)
-                return True
-            if need is Need.UNTIL_REPLACED:
-                return False
-        if (refusal := own.refusal_of(Effect.RELEASE_NETWORKS)) is not None:
-            self._warn(f"service {own.name} keeps its earlier networks and aliases: {refusal}")
-            return True
-        return own.write(Effect.RELEASE_NETWORKS)
-
-    def _report_kept(self, service: Service) -> None:
-        if kept := kept_aliases(self._view, service):
-            names = described(self._view, service.spec, kept)
-            self._warn(
-                f"service {short_name(service.spec)} keeps {names} for the old version of other"
-                " services, until a deploy or rollback of the whole app succeeds"
-            )
-
-    def _report_cut_off(self, own: ServiceDecider) -> None:
-        """Say if a client stays at its old version, which cannot reach the service any more."""
-        order, service, stored = own.step.order, own.service, self._at.rollout.stored
-        if not order.cuts_off or stored is None:
-            return
-        if own.is_removal and service is None:
-            fate = "was removed"
-        elif service and not own.is_removal and _has_networks_of(service.spec, own.step.spec):
-            fate = "has its new networks"
-        else:
-            return  # it was not changed, or was rolled back
-        for client in map(self._services.__getitem__, order.cuts_off):
-            if client.phase is Phase.FAILED and not client.is_removal:
+    def restore_servers(self) -> None:
+        """Bring a removed server back if the services that it made way for have failed."""
+        for dropped in self._first:
+            names = dropped.step.order.successors
+            successors = [self._services[name] for name in names]
+            if not successors or dropped.phase is not Phase.SUCCEEDED:
+                continue
+            if any(other.phase is not Phase.FAILED for other in successors):
+                continue
+            in_the_way = [other for other in successors if other.service is not None]
+            for other in in_the_way:
+                other.write(Effect.WITHDRAW)
+            if not in_the_way:
+                reason = f"the deploy of {self._listed(names)} has not succeeded"
+                dropped.timers = replace(dropped.timers, undone_for=reason)
+                dropped.restore(Trouble(reason))
                 self._warn(
-                    f"the old version of {client.name} cannot reach {own.name}, which {fate}."
-                    f" Deploy a correction, or run `shoal rollback {stored.app}`"
+                    f"service {dropped.name} is not in the new version, but is created again"
+                    f" in the place of {self._listed(names)}, whose deploy has failed. Deploy a"
+                    " correction with --remove-orphans to remove it"
                 )
 
     def _warn(self, warning: str) -> None:
@@ -163,7 +124,3 @@ class Removals:
 
     def _listed(self, names: Iterable[str]) -> str:
         return first_names([self._services[name].name for name in names], _NAMED)
-
-
-def _has_networks_of(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    return aliases_of(spec) == aliases_of(other)

@@ -1,0 +1,1 @@
+"""Carries out the order that the plan has decided: what waits, stays, goes and returns."""

@@ -1,0 +1,95 @@
+"""Guesses which services of an app call which. Pure.
+
+A service calls those in its `depends_on`, those whose namespaces it shares, and those that it
+names in a variable, its command or a config. A name that is only in an image or a secret shows
+nowhere, so the guess may order work, but never decides that something is unused.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.state.sidecars import network_sidecars
+from manager.state.view import View
+from shoal.model.apps.members.settings import (
+    Mention,
+    Setting,
+    config_setting,
+    host_names,
+    mentions_in,
+    settings_of,
+)
+from shoal.model.apps.versions import app_of
+from shoal.model.ids import ConfigID
+from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
+
+
+class Callees:
+    """Finds the calls to some services. `view` has the configs of the callers."""
+
+    def __init__(self, view: View, servers: Iterable[ServiceSpec]) -> None:
+        self._view = view
+        self._by_host = defaultdict[str, list[str]](list)
+        self._mentions: dict[Setting, list[Mention]] = {}
+        for spec in servers:
+            for host in host_names(spec):
+                self._by_host[host].append(spec.name)
+
+    def of(self, caller: ServiceSpec, depends_on: Iterable[str]) -> set[str]:
+        """Return the services that a service calls itself."""
+        named = {found.service for own in self.mentions(caller).values() for found in own}
+        return (named | declared_callees(caller, depends_on)) - {caller.name}
+
+    def mentions(self, caller: ServiceSpec) -> dict[Setting, list[Mention]]:
+        """Return the services that each of a service's settings names."""
+        container = caller.task_template.container_spec
+        configs = {
+            reference.config_name: config_setting(config.data)
+            for reference in (container.configs if container else ())
+            if (config := self._view.config(ConfigID(reference.config_id))) is not None
+        }
+        settings = list(settings_of(caller, configs))
+        for setting in settings:
+            if setting not in self._mentions:
+                self._mentions[setting] = list(mentions_in(setting, self._by_host))
+        return {setting: self._mentions[setting] for setting in settings}
+
+
+def declared_callees(caller: ServiceSpec, depends_on: Iterable[str]) -> set[str]:
+    return {*depends_on, *owner_names(caller)}
+
+
+def needs(view: View, client: ServiceSpec, server: ServiceSpec) -> bool:
+    """Whether a service, or a sidecar that uses its IP address, calls another service."""
+    callees, waits = Callees(view, [server]), stored_dependencies(view, app_of(client.labels))
+    sidecars = (sidecar.spec for sidecar in network_sidecars(view, client.name))
+    return any(
+        server.name in callees.of(spec, waits.get(spec.name, ()))
+        for spec in (client, *sidecars)
+    )
+
+
+def used_services(view: View, app: str) -> dict[str, list[str]]:
+    """Return the services that each service of an app calls, directly or not.
+
+    This gives an order of starts, so a name does not count if it contradicts `depends_on`.
+    """
+    specs = {service.spec.name: service.spec for service in view.services_of_app(app)}
+    callees, waits = Callees(view, specs.values()), stored_dependencies(view, app)
+    declared = {name: declared_callees(specs[name], waits.get(name, ())) for name in specs}
+    named = {name: callees.mentions(spec) for name, spec in specs.items()}
+    servers = set[str]().union(*declared.values())
+    servers.update(m.service for own in named.values() for found in own.values() for m in found)
+    direct = {
+        name: declared[name].union(
+            mention.service
+            for setting, mentions in own.items()
+            for mention in mentions
+            if name not in all_dependencies(declared, mention.service)
+            # Through a shared `env_file`, a cache and a database name each other.
+            if not (name in servers and setting in named[mention.service])
+        )
+        for name, own in named.items()
+    }
+    return {name: all_dependencies(direct, name) for name in specs}
