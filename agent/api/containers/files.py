@@ -13,6 +13,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import docker_routes
 from shoal.model.errors import InvalidArgument
+from shoal.model.volumes.copy_progress import CONTENT_SIZE
 
 _STAT = "X-Docker-Container-Path-Stat"
 _TAR = "application/x-tar"
@@ -39,6 +40,9 @@ class ArchiveHandlers:
         found = await self._copying.stat_path(container, _path(call), call.parts["id"])
         response = call.empty(200)
         response.headers[_STAT] = _encoded(found)
+        if call.flag("size"):
+            size = await self._copying.content_size(container, _path(call))
+            response.headers[CONTENT_SIZE] = str(size)
         return response
 
     @handles(docker_routes.ARCHIVE_GET)

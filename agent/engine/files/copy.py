@@ -74,6 +74,7 @@ class _Outcome(chroot.Outcome):
     stat: Stat | None = None
     entries: tuple[Stat, ...] = ()
     truncated: bool = False
+    size: int = 0
 
 
 class ContainerFiles:
@@ -95,6 +96,12 @@ class ContainerFiles:
         if outcome.stat is None:
             raise Internal("the copy program returned no metadata for the path")
         return outcome.stat
+
+    async def content_size(self, container: Container, path: str) -> int:
+        """Return the bytes in the files at and below a path."""
+        request = {"do": "measure", "path": _absolute(path)}
+        async with self._run_copy_program(container, request) as child:
+            return (await _outcome(child, container.record.remote_mounts)).size
 
     async def list_directory(self, container: Container, path: str) -> Listing:
         request = {"do": "list", "path": _absolute(path), "limit": _MAX_LISTED}

@@ -101,6 +101,33 @@ def list_directory(request: dict[str, Any]) -> dict[str, Any]:
         return {"entries": entries, "truncated": next(found, None) is not None}
 
 
+def measure(request: dict[str, Any]) -> dict[str, Any]:
+    """Return the bytes in the files at and below a path. Hard links count once."""
+    top = os.lstat(request["path"])
+    size, linked = top.st_size if stat.S_ISREG(top.st_mode) else 0, set[tuple[int, int]]()
+    waiting = [request["path"]] if stat.S_ISDIR(top.st_mode) else []
+    while waiting:
+        with contextlib.suppress(FileNotFoundError), os.scandir(waiting.pop()) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    waiting.append(entry.path)
+                elif entry.is_file(follow_symlinks=False):
+                    size += _size_once(entry, linked)
+    return {"size": size}
+
+
+def _size_once(file: os.DirEntry[str], linked: set[tuple[int, int]]) -> int:
+    try:
+        found = file.stat(follow_symlinks=False)
+    except FileNotFoundError:  # the container has just deleted it
+        return 0
+    if (found.st_dev, found.st_ino) in linked:
+        return 0
+    if found.st_nlink > 1:
+        linked.add((found.st_dev, found.st_ino))
+    return found.st_size
+
+
 def pack(request: dict[str, Any]) -> dict[str, Any]:
     """Write a recursive tar archive of a path to stdout.
 
@@ -124,7 +151,7 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
 
 
 class _Archive(tarfile.TarFile):
-    """An archive that keeps file capabilities."""
+    """An archive that keeps file capabilities, and remembers only hard links."""
 
     hidden: frozenset[str] = frozenset()
 
@@ -133,6 +160,7 @@ class _Archive(tarfile.TarFile):
         with contextlib.suppress(FileNotFoundError):
             if not self._is_hidden(name):
                 super().add(name, *more, **options)
+        self.members = []  # else all stay in memory
 
     def _is_hidden(self, path: str) -> bool:
         parent, name = posixpath.split(path)
@@ -145,6 +173,8 @@ class _Archive(tarfile.TarFile):
     def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
         member = super().gettarinfo(name, *more, **options)
         if member is not None and member.isreg():  # type: ignore[redundant-expr]  # a socket
+            if (found := os.lstat(name)).st_nlink == 1:
+                self.inodes.pop((found.st_ino, found.st_dev), None)  # type: ignore[attr-defined]
             with contextlib.suppress(OSError):  # it has none, or the file system lacks support
                 value = os.getxattr(name, _CAPABILITY, follow_symlinks=False)
                 member.pax_headers = {_PAX_XATTR + _CAPABILITY: os.fsdecode(value)}
@@ -284,7 +314,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
         in_place = InPlace(request.get("owner"), request["mounts"], hidden, spool)
     elif os.statvfs(".").f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
-    directories: list[tarfile.TarInfo] = []
+    directories: list[tuple[str, float]] = []
     source = open(0, "rb", closefd=False)  # noqa: SIM115 - the end of this program closes it
     if not source.peek(1):
         return {}  # empty input, without even the end marker of an archive
@@ -299,7 +329,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
                 _extract(archive, member, request, in_place)
                 archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
                 if member.isdir():
-                    directories.append(member)
+                    directories.append((member.name, member.mtime))
     except NotReplaceable as error:
         raise Failure("InvalidArgument", str(error)) from error
     except (tarfile.TarError, Refused, zlib.error, EOFError) as error:
@@ -307,8 +337,8 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
             "InvalidArgument",
             f"the archive is not a valid tar file: {error.__cause__ or error}",
         ) from error
-    for member in reversed(directories):
-        os.utime(member.name, (member.mtime, member.mtime))
+    for name, mtime in reversed(directories):
+        os.utime(name, (mtime, mtime))
     return {}
 
 
@@ -384,6 +414,7 @@ def _remove_replaced(name: str, member: tarfile.TarInfo, *, keep_directories: bo
 _OPERATIONS = {
     "look": stat_path,
     "list": list_directory,
+    "measure": measure,
     "pack": pack,
     "unpack": unpack,
     "layer": layer,

@@ -4,31 +4,30 @@ import argparse
 import asyncio
 import os
 import posixpath
-import socket
 import stat
 import sys
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
 from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.progress.copy_display import showing_copy
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import Replica, qualified_service, target_name
 from shoal.cli.apps.tasks.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
-from shoal.cli.cp.local_links import local_destination
-from shoal.cli.cp.packing import pack
-from shoal.cli.cp.paths import Destination, Place, source_name
+from shoal.cli.cp.packing import content_size, pack
+from shoal.cli.cp.paths import STREAM, Place, source_name
+from shoal.cli.cp.receiving import destination_of, receive, warn_of_skipped
 from shoal.cli.cp.replica_files import ServiceFiles, service_files
 from shoal.cli.cp.task_files import TaskFiles
-from shoal.cli.cp.unpacking import unpack
 from shoal.cli.subcommands import set_action
 from shoal.common.aio.concurrent import alongside
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.volumes.copy_progress import CopyMeter
 
-_STREAM = "-"
+_MEASURED_FROM_BYTES = 4 << 20
 
 
 class _Side(NamedTuple):
@@ -72,7 +71,7 @@ def _check_sides(arguments: argparse.Namespace) -> None:
             "one path must be local, and the other in a service, as in `shoal cp logo.png"
             " shop/web:/uploads/`. Write ./ before a local path that has a colon"
         )
-    if arguments.destination == _Side("", _STREAM) and sys.stdout.isatty():
+    if arguments.destination == _Side("", STREAM) and sys.stdout.isatty():
         raise InvalidArgument("- writes a tar archive: redirect the output to a file or a pipe")
 
 
@@ -90,13 +89,9 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _skip(path: str) -> None:
-    say(f"warning: {path} is not copied: it is a socket, a device or a named pipe")
-
-
 async def _upload_to_all(service: ServiceFiles, arguments: argparse.Namespace) -> int:
     wanted = await service.replicas()
-    if arguments.source.path == _STREAM and len(wanted) > 1:
+    if arguments.source.path == STREAM and len(wanted) > 1:
         raise InvalidArgument(
             f"standard input can go to only one replica: name it, such as {wanted[0].name}"
         )
@@ -118,7 +113,7 @@ class _Source(NamedTuple):
 
 
 def _local_source(arguments: argparse.Namespace) -> _Source | None:
-    if (written := arguments.source.path) == _STREAM:
+    if (written := arguments.source.path) == STREAM:
         return None
     path = os.path.realpath(written) if arguments.follow_link else written
     try:
@@ -150,7 +145,11 @@ async def _upload(
             if await asyncio.to_thread(os.path.lexists, posixpath.join(local.path, name)):
                 say(f"warning: {missed}")
     files.has_begun = not local  # standard input can be read only once
-    if not await files.write(place.directory, _archive(local, place.name)):
+    meter = CopyMeter()
+    with showing_copy(f"Copying to {replica}", meter.progress):
+        meter.total = await asyncio.to_thread(content_size, local.path) if local else None
+        keeps_owners = await files.write(place.directory, _archive(local, place.name, meter))
+    if not keeps_owners:
         say(
             f"warning: {replica.host} runs Shoal before 0.6, so the copied files belong to the"
             " container's user. If the app has another user, run chown with `shoal exec`"
@@ -159,11 +158,13 @@ async def _upload(
     say(f"Copied to {place.path} in {replica}{note}")
 
 
-async def _archive(local: _Source | None, name: str) -> AsyncIterator[bytes]:
-    chunks = local and pack(local.path, name, _skip)
+async def _archive(local: _Source | None, name: str, meter: CopyMeter) -> AsyncIterator[bytes]:
+    chunks = local and pack(local.path, name, warn_of_skipped, meter.add)
     is_empty = True
     while data := await (asyncio.to_thread(next, chunks, b"") if chunks else read_input()):
         is_empty = False
+        if not local:
+            meter.add(len(data))
         yield data
     if is_empty:  # the command before the pipe has failed
         raise InvalidArgument("standard input is empty: - reads a tar archive")
@@ -179,44 +180,27 @@ async def _download(arguments: argparse.Namespace, files: TaskFiles, replica: Re
     await files.mount_type(path)
     for missed in (await files.missed_below(path)).values():
         say(f"warning: {missed}")
-    destination = None if written == _STREAM else local_destination(written)
-    async with files.read(path if arguments.follow_link and name else source) as chunks:
-        if destination:
-            place = await _unpack(chunks, source, destination)
-            say(f"Copied from {replica} to {place.path}")
-        else:
-            await _print_archive(chunks)
+    destination, meter, is_large = destination_of(written), CopyMeter(), asyncio.Event()
+
+    async def measure() -> None:
+        await is_large.wait()
+        meter.total = await files.content_size(path)
+
+    async with (
+        files.read(path if arguments.follow_link and name else source) as chunks,
+        alongside(measure()),
+    ):
+        place = await receive(_noting_size(chunks, is_large), source, destination, meter)
+    if place:
+        say(f"Copied from {replica} to {place.path}")
 
 
-async def _print_archive(chunks: AsyncIterator[bytes]) -> None:
-    try:
-        with os.fdopen(sys.stdout.fileno(), "wb", closefd=False) as output:
-            async for chunk in chunks:
-                output.write(chunk)
-    except BrokenPipeError:
-        raise
-    except OSError as error:
-        raise FailedPrecondition(f"cannot write the archive: {error.strerror}") from error
-
-
-async def _unpack(chunks: AsyncIterator[bytes], source: str, destination: Destination) -> Place:
-    """Unpack in a thread, which ends when its socket is closed."""
-    ours, theirs = socket.socketpair()
-    ours.settimeout(0)
-
-    def write_files() -> Place:
-        with theirs, theirs.makefile("rb") as stream:
-            place = unpack(stream, source, destination, _skip)
-            while stream.read(1 << 16):  # only the response's end shows that it is complete
-                pass
-            return place
-
-    async def feed() -> None:
-        with suppress(OSError):  # the thread has failed, and raises the reason
-            async for chunk in chunks:
-                await asyncio.get_running_loop().sock_sendall(ours, chunk)
-            ours.shutdown(socket.SHUT_WR)
-
-    with ours:
-        async with alongside(feed()):
-            return await asyncio.to_thread(write_files)
+async def _noting_size(
+    chunks: AsyncIterator[bytes], is_large: asyncio.Event
+) -> AsyncIterator[bytes]:
+    """Pass on a stream. Only for a large one is it worth the node's time to find the total."""
+    size = 0
+    async for chunk in chunks:
+        if (size := size + len(chunk)) >= _MEASURED_FROM_BYTES:
+            is_large.set()
+        yield chunk

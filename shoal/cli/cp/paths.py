@@ -5,6 +5,7 @@ from typing import Literal, NamedTuple
 
 from shoal.model.errors import InvalidArgument, NotFound
 
+STREAM = "-"
 Kind = Literal["directory", "file", "missing"]
 
 

@@ -13,6 +13,7 @@ from shoal.cli.cp.paths import Destination, Kind, Place
 from shoal.model.api.routes.docker_routes import ARCHIVE_GET, CONTAINER_INSPECT
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.formats.go_file_mode import DIRECTORY
+from shoal.model.volumes.copy_progress import CONTENT_SIZE
 
 _OF_THE_KERNEL = {"/dev": "tmpfs", "/proc": "proc", "/sys": "sysfs"}
 TEMPORARY = "temporary"
@@ -65,6 +66,16 @@ class TaskFiles:
         async with self._client.stream("GET", self._archive, query={"path": path}) as chunks:
             self.has_begun = True
             yield chunks
+
+    async def content_size(self, path: str) -> int | None:
+        """Return the bytes in the files at and below a path, if the node can tell."""
+        try:
+            headers = await self._client.head(self._archive, query={"path": path, "size": "1"})
+        except ClusterError:  # the copy itself reports what matters
+            return None
+        # COMPAT(peer 0.6): Nodes before 0.7 send no size.
+        size = headers.get(CONTENT_SIZE.lower(), "")
+        return int(size) if size.isdecimal() else None
 
     async def write(self, directory: str, archive: AsyncIterable[bytes]) -> bool:
         """Return whether existing files have kept their owners."""

@@ -1,4 +1,4 @@
-"""Writes a container's tar stream to local files. Blocking.
+"""Writes a tar stream from a container or a backup to local files. Blocking.
 
 The archive is not trusted. Each directory below the destination is opened relative to its
 parent and never through a symlink, which also holds where names ignore case.
@@ -6,7 +6,6 @@ parent and never through a symlink, which also holds where names ignore case.
 
 import os
 import posixpath
-import shutil
 import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -15,6 +14,7 @@ from typing import IO
 
 from shoal.cli.cp.local_links import create_link
 from shoal.cli.cp.paths import Destination, Place
+from shoal.cli.cp.written_files import WrittenFiles, written_files
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -23,18 +23,28 @@ _BUFFER = 1 << 16
 
 
 def unpack(
-    stream: IO[bytes], source: str, destination: Destination, skip: Callable[[str], None]
+    stream: IO[bytes],
+    source: str,
+    destination: Destination,
+    skip: Callable[[str], None],
+    count: Callable[[int], None] = lambda size: None,
 ) -> Place:
-    """Write the archive of `source`. `skip` gets the names of devices and named pipes."""
+    """Write the archive of `source`.
+
+    `skip` gets the names of devices and named pipes, and `count` the bytes of content.
+    """
     path = destination.path
     try:
-        with tarfile.open(fileobj=stream, mode="r|", bufsize=_BUFFER) as archive:
+        with (
+            tarfile.open(fileobj=stream, mode="r|", bufsize=_BUFFER) as archive,
+            written_files() as written,
+        ):
             if (member := archive.next()) is None:
                 raise InvalidArgument(f"{source} is not a file or a directory")
             if member.isdev():
                 raise InvalidArgument(f"{source} is a device or a named pipe")
             place = destination.place_of(source, is_directory=member.isdir())
-            tree = _Tree(place, member.name)
+            tree = _Tree(place, member.name, written, count)
             while member is not None:
                 path = posixpath.join(place.directory, *tree.parts_of(member.name))
                 if member.isdev():
@@ -58,10 +68,12 @@ def _split(name: str) -> list[str]:
 class _Tree:
     """The files of one copy. The archive's first entry, `root`, gets the name of the place."""
 
-    def __init__(self, place: Place, root: str) -> None:
+    def __init__(
+        self, place: Place, root: str, written: WrittenFiles, count: Callable[[int], None]
+    ) -> None:
         self._place, self._root = place, _split(root)
-        self._created: list[tuple[list[str], tarfile.TarInfo]] = []
-        self._written: set[tuple[int, int]] = set()
+        self._written = written
+        self._count = count
 
     def parts_of(self, name: str) -> list[str]:
         parts, depth = _split(name), len(self._root)
@@ -91,7 +103,7 @@ class _Tree:
                 return
             try:
                 os.mkdir(name, 0o700, dir_fd=parent)
-                self._created.append((parts, member))
+                self._written.add_directory(parts, member.mode & _PERMISSIONS, member.mtime)
             except FileExistsError:
                 os.close(os.open(name, _DIRECTORY, dir_fd=parent))
 
@@ -100,7 +112,7 @@ class _Tree:
     ) -> None:
         """Replace a file only once the new one is complete."""
         with suppress(FileNotFoundError):
-            if _identity(parent, name) in self._written:
+            if self._written.has_file(os.lstat(name, dir_fd=parent)):
                 raise FailedPrecondition(
                     f"{member.name} would replace another file of this copy, as on a disk that"
                     " ignores case. Use - as the destination to get a tar archive"
@@ -115,19 +127,21 @@ class _Tree:
                 with open(
                     new, "xb", opener=partial(os.open, mode=0o600, dir_fd=parent)
                 ) as file:
-                    shutil.copyfileobj(content, file)
+                    while data := content.read(_BUFFER):
+                        self._count(file.write(data))
                     file.flush()
-                    _set_metadata(file.fileno(), member)
+                    _set_metadata(file.fileno(), member.mode, member.mtime)
             os.rename(new, name, src_dir_fd=parent, dst_dir_fd=parent)
-            self._written.add(_identity(parent, name))
-        finally:
+        except BaseException:
             with suppress(FileNotFoundError):
                 os.unlink(new, dir_fd=parent)
+            raise
+        self._written.add_file(os.lstat(name, dir_fd=parent))
 
     def _link(self, existing: str, name: str, parent: int) -> None:
         *parents, first = self.parts_of(existing)
         with self._opened(parents) as at:
-            if _identity(at, first) not in self._written:
+            if not self._written.has_file(os.lstat(first, dir_fd=at)):
                 raise InvalidArgument(
                     f"the archive links to {existing!r}, which is outside of the copy"
                 )
@@ -135,17 +149,12 @@ class _Tree:
 
     def finish(self) -> None:
         """Give the new directories their modes, which may forbid writing."""
-        for parts, member in reversed(self._created):
+        for parts, mode, mtime in self._written.directories():
             with self._opened(parts) as directory:
-                _set_metadata(directory, member)
+                _set_metadata(directory, mode, mtime)
 
 
-def _identity(parent: int, name: str) -> tuple[int, int]:
-    found = os.lstat(name, dir_fd=parent)
-    return found.st_dev, found.st_ino
-
-
-def _set_metadata(descriptor: int, member: tarfile.TarInfo) -> None:
+def _set_metadata(descriptor: int, mode: int, mtime: float) -> None:
     with suppress(PermissionError):  # FAT and some shares store none
-        os.utime(descriptor, (member.mtime, member.mtime))
-        os.chmod(descriptor, member.mode & _PERMISSIONS)
+        os.utime(descriptor, (mtime, mtime))
+        os.chmod(descriptor, mode & _PERMISSIONS)

@@ -4,6 +4,8 @@ from collections import deque
 
 from shoal.model.formats.json_names import FullJSON
 
+CONTENT_SIZE = "X-Shoal-Content-Size"
+"""The header with the bytes in the files that an archive holds, or would hold."""
 _RATE_SECONDS = 10.0
 
 
