@@ -19,6 +19,7 @@ ROOTS = {
     "api.apps.settings": ("SecretsChange", "SettingsList", "VariablesChange"),
     "api.apps.deploys": ("AppRemoval", "DeployEvent", "HistoryEntry"),
     "api.apps.canaries": ("CanaryDecision", "CanaryOptions", "CanaryStatus"),
+    "api.backup_files": ("BackupListing",),
     "api.charts": ("Charts",),
     "api.checklist": ("ChecklistStep",),
     "api.dns": ("DnsStatus", "PauseRequest"),

@@ -185,9 +185,16 @@ async def load_reviews(backend: Backend) -> tuple[object, ...]:
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of scheduled volume backups and of restores."""
     await import_in_thread(
-        "manager.api.backups.recreation", "manager.api.backups.volume_backups"
+        "manager.api.backups.files",
+        "manager.api.backups.recreation",
+        "manager.api.backups.volume_backups",
     )
+    from manager.api.backups.files import BackupFileHandlers
     from manager.api.backups.recreation import RecreationHandlers
     from manager.api.backups.volume_backups import VolumeBackupHandlers
 
-    return VolumeBackupHandlers(backend), RecreationHandlers(backend)
+    return (
+        VolumeBackupHandlers(backend),
+        RecreationHandlers(backend),
+        BackupFileHandlers(backend),
+    )

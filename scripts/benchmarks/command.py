@@ -14,6 +14,7 @@ from scripts.benchmarks import (
     beside_build,
     binds,
     build,
+    cp,
     dashboard,
     deploy,
     dns_records,
@@ -95,6 +96,7 @@ def main() -> int:
         ("binds", _add_binds_flags),
         ("layers", _add_layers_flags),
         ("backups", _add_backups_flags),
+        ("cp", _add_cp_flags),
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
         ("floating-ip", _add_floating_ip_flags),
@@ -297,6 +299,12 @@ def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--recovery-megabytes", type=size, default=100)
 
 
+def _add_cp_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = cp.__doc__, argparse.RawTextHelpFormatter
+    files = partial(_number_in, range(20_000, 10_000_001))
+    parser.add_argument("--files", type=files, default=200_000)
+
+
 def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(hosts.MANAGERS, 101))
@@ -448,6 +456,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "backups": lambda arguments: backups.backups(
         arguments.parts, arguments.megabytes, arguments.recovery_megabytes
     ),
+    "cp": lambda arguments: cp.cp(arguments.files),
     "binds": lambda arguments: binds.binds(
         arguments.megabytes, arguments.files, is_writable=arguments.writable
     ),

@@ -53,7 +53,7 @@ GROUPS = {
             "shoal.cli.apps.tasks.forward",
             "forward a local port to a task of a service",
         ),
-        Verb("cp", "shoal.cli.cp.command", "copy files to or from the tasks of a service"),
+        Verb("cp", "shoal.cli.cp.command", "copy files to or from a service, or from a backup"),
         Verb("scale", "shoal.cli.apps.scale", "change the number of replicas of services"),
         Verb("open", "shoal.cli.apps.open_app", "open an app in the browser"),
         Verb("outdated", "shoal.cli.apps.outdated", "show newer images for the apps"),

@@ -4,7 +4,7 @@ import argparse
 
 from shoal.cli.apps import accept_data, lifecycle, ps, remove
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.backup import app_backups, app_restore, restore_tests
+from shoal.cli.backup import app_backups, app_restore, file_list, restore_tests
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import add_subcommands
 
@@ -13,6 +13,7 @@ _MODULES = (
     lifecycle,
     remove,
     app_backups,
+    file_list,
     app_restore,
     restore_tests,
     accept_data,

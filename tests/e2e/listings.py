@@ -67,6 +67,7 @@ NOT_COMPARED = {
     "doctor": "it checks one host",
     "cluster ls": "it lists what the laptop has saved",
     "sandbox ls": "it lists this machine's sandboxes",
+    "app backup-files": "it reads only the destination, whose backups `app backups` compares",
     "logs": "they are lost with the nodes",
     "deploy": "it changes an app",
     "update": "it changes an app",

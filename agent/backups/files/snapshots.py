@@ -13,10 +13,10 @@ from agent.backups.files.holes import punch_holes
 from agent.backups.files.sqlite_copies import SqliteCopies
 from shoal.common.aio.child_processes import isolated_python
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.backup.restic import Restic, ResticError, tag_arguments
+from shoal.common.backup.restic import Restic, ResticError, latest_other_files, tag_arguments
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volumes.snapshot_content import AFTER_DUMP, FILES_DIRECTORY, SnapshotContent
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
 
 _VIEW = Path(__file__).with_name("view_program.py")
 _SOME_UNREAD = 3
@@ -93,11 +93,9 @@ async def with_latest_other_files(
     restic: Restic, snapshot: str, content: SnapshotContent
 ) -> SnapshotContent:
     """Prefer the other files that were read after a dump to those that its tags name."""
-    for later in await restic.snapshots() if content.other_files else ():
-        dump = later.tags.get(AFTER_DUMP, "")
-        if dump and (dump.startswith(snapshot) or snapshot.startswith(dump)):
-            return msgspec.structs.replace(content, other_files=later.id)
-    return content
+    snapshots = await restic.snapshots() if content.other_files else ()
+    latest = latest_other_files(snapshot, content, snapshots)
+    return msgspec.structs.replace(content, other_files=latest)
 
 
 async def restore_files(

@@ -160,7 +160,7 @@ class _Archive(tarfile.TarFile):
         with contextlib.suppress(FileNotFoundError):
             if not self._is_hidden(name):
                 super().add(name, *more, **options)
-        self.members = []  # else all stay in memory
+        self.members: list[tarfile.TarInfo] = []  # else all stay in memory
 
     def _is_hidden(self, path: str) -> bool:
         parent, name = posixpath.split(path)
@@ -211,7 +211,7 @@ def layer(request: dict[str, Any]) -> dict[str, Any]:
         for name in names:
             if not _add_small_file(archive, name, request):
                 _add_change(archive, name, request)
-            archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
+            archive.members = []  # else all stay in memory
     sys.stdout.buffer.flush()
     return {}
 

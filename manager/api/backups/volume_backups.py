@@ -6,9 +6,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
+from manager.api.backups.leader_check import check_leader
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
-from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup import restore_tests, take_over
 from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.schedule import check_destination
@@ -83,7 +83,7 @@ class VolumeBackupHandlers:
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
         take_over.check_not_paused(self._memory)
-        await self._check_leader()
+        await check_leader(self._backend, Capability.VOLUME_BACKUPS)
         with_definition = request.with_definition and self._stores_definitions()
 
         def decide() -> Group:
@@ -100,7 +100,7 @@ class VolumeBackupHandlers:
         app, request = call.parts["app"], await call.body(RestoreTestRequest)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
-        await self._check_leader(Capability.RESTORE_TESTS)
+        await check_leader(self._backend, Capability.RESTORE_TESTS)
         await self._write(
             lambda: restore_tests.request_tests(self._memory, app, request, self._now())
         )
@@ -215,13 +215,8 @@ class VolumeBackupHandlers:
     async def _relay(
         self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
     ) -> web.StreamResponse | None:
-        await self._check_leader()
+        await check_leader(self._backend, Capability.VOLUME_BACKUPS)
         return await relay_to_leader(self._backend, call, body)
-
-    async def _check_leader(self, needed: Capability = Capability.VOLUME_BACKUPS) -> None:
-        leader = self._backend.leader()
-        if leader and leader != self._operations.me and (node := self._memory.node(leader)):
-            await require_new_nodes(self._backend.ask_agent, (node,), needed)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._operations.writer.write(lambda: (decide(), None))

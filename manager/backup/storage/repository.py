@@ -232,6 +232,25 @@ class Repository:
         ):
             yield chunks
 
+    @asynccontextmanager
+    async def list_files(
+        self, snapshot_id: str, path: str, *flags: str
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the JSON lines of `restic ls` for a path."""
+        arguments = ("ls", "--no-lock", "--quiet", "--json", *flags, "--", snapshot_id, path)
+        async with self._restic() as restic, restic.output(*arguments) as chunks:
+            yield chunks
+
+    @asynccontextmanager
+    async def dump(self, snapshot_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a file's content, or a directory as a tar archive, as background work."""
+        arguments = ("dump", "--no-lock", "--quiet", "--", snapshot_id, path)
+        async with (
+            self._restic(in_background=True) as restic,
+            restic.output(*arguments) as chunks,
+        ):
+            yield chunks
+
     async def record_size(self, snapshot_id: str, size: int) -> None:
         """Note the bytes that a snapshot holds; restic does so only since version 0.17."""
         await self._files.write_snapshot_size(snapshot_id, size)

@@ -69,7 +69,7 @@ def plan_restore(
     """
     source = request.from_app or app
     targets = [target for target in targets_of(view, app) if target.volume not in skipped]
-    chosen = _snapshots(source, request, saved)
+    chosen = chosen_snapshots(source, request, saved)
     if not view.services_of_app(app) and not request.volumes:
         chosen = list(_of_last_volumes(chosen))
     pairs, strays = _pair(view, app, source, chosen, targets)
@@ -103,7 +103,10 @@ def plan_restore(
     return Restoration(volumes, tuple(omissions), (*doubts, *cautions(view, volumes, saved)))
 
 
-def _snapshots(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> list[Saved]:
+def chosen_snapshots(
+    source: str, request: RestoreRequest, saved: Sequence[Saved]
+) -> list[Saved]:
+    """Return the snapshot that a request means for each copy of each volume."""
     see = f"see `{app_command('backups', source)}`"
     if not saved:
         raise NotFound(f"the storage has no backup of app {source}")

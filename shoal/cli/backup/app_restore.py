@@ -1,6 +1,7 @@
 """`shoal app restore`."""
 
 import argparse
+import shlex
 
 from msgspec.structs import replace
 
@@ -200,19 +201,36 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             raise NotFound(f"{error}\n{other_way}") from error
         raise
     hints = [other_way] if not plan.services and await _lacks(client, app, source) else []
+    if not plan.services and app != source:
+        hints.append(_about_reading(app, source, plan, arguments))
     if not await is_confirmed(arguments, app, request.at, (*plan.effects, *hints)):
         return 0
     request = replace(request, snapshots=tuple(volume.snapshot for volume in plan.volumes))
     begun = await client.call("POST", APP_RESTORE.path(app=app), RestoreStatus, body=request)
     status = await follow_restore(client, begun)
+    deploy = shlex.join(("shoal", "deploy", "--app", app))
     if status.state is RestoreState.WAITING:
-        print(f"Deploy {status.app} within a day to finish the restore: shoal deploy")
+        print(f"Deploy {app} within a day to finish the restore: {deploy}")
         return 0
     print(f"Restored {status.app}.")
     if not plan.services:
-        print("Deploy the app to use the data: shoal deploy")
+        print(f"Deploy the app to use the data: {deploy}")
     print_undo(status, arguments.place)
     return 0
+
+
+def _about_reading(
+    app: str, source: str, plan: RestorePlan, arguments: argparse.Namespace
+) -> str:
+    """Whoever restores into an app without services may only want to look at the files."""
+    text = f"No service of {app} mounts the data, so `shoal cp` cannot read it before a deploy."
+    if arguments.place or not plan.volumes:
+        return text
+    which = (
+        ("--at", arguments.at) if arguments.at else ("--backup", arguments.backup or "latest")
+    )
+    copy = ("shoal", "cp", *which, f"{source}/{plan.volumes[0].source}:/PATH", ".")
+    return f"{text} To get only some files, copy them from the backup: {shlex.join(copy)}"
 
 
 async def _lacks(client: Client, app: str, source: str) -> bool:

@@ -133,6 +133,15 @@ class Client:
             yield response.body
 
     @asynccontextmanager
+    async def download(self, path: str, *, query: Query) -> AsyncIterator[Response]:
+        """Send a GET, and yield its response with the headers."""
+        async with self._send_alone(
+            Request("GET", build_target(path, query=query))
+        ) as response:
+            await _check_status(response)
+            yield response
+
+    @asynccontextmanager
     async def hijack(
         self,
         path: str,

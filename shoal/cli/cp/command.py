@@ -1,4 +1,4 @@
-"""`shoal cp`: copies to all replicas of a service, or from one."""
+"""`shoal cp`: copies to all replicas of a service, from one, or from a backup."""
 
 import argparse
 import asyncio
@@ -17,6 +17,7 @@ from shoal.cli.apps.targets import Replica, qualified_service, target_name
 from shoal.cli.apps.tasks.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
+from shoal.cli.cp.backup_files import add_backup_arguments, copy_from_backup, names_backup
 from shoal.cli.cp.packing import content_size, pack
 from shoal.cli.cp.paths import STREAM, Place, source_name
 from shoal.cli.cp.receiving import destination_of, receive, warn_of_skipped
@@ -27,6 +28,7 @@ from shoal.common.aio.concurrent import alongside
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.volumes.copy_progress import CopyMeter
 
+_INTERRUPTED = "Interrupted. The copy may be incomplete."
 _MEASURED_FROM_BYTES = 4 << 20
 
 
@@ -48,6 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="if SOURCE is a symlink, copy its target",
     )
+    add_backup_arguments(parser, "copy from")
     add_app_argument(parser)
     set_action(parser, _copy, prepare=_check_sides)
 
@@ -71,15 +74,26 @@ def _check_sides(arguments: argparse.Namespace) -> None:
             "one path must be local, and the other in a service, as in `shoal cp logo.png"
             " shop/web:/uploads/`. Write ./ before a local path that has a colon"
         )
+    if names_backup(arguments) and arguments.destination.service:
+        raise InvalidArgument(
+            "--backup and --at copy from a backup to this machine. To put a file back, copy it"
+            " here first, and then to the service"
+        )
+    if names_backup(arguments) and arguments.follow_link:
+        raise InvalidArgument("-L follows no symlink in a backup: name the link's target")
     if arguments.destination == _Side("", STREAM) and sys.stdout.isatty():
         raise InvalidArgument("- writes a tar archive: redirect the output to a file or a pipe")
 
 
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     source, destination = arguments.source, arguments.destination
+    if names_backup(arguments):
+        with on_interrupt(_INTERRUPTED):
+            await copy_from_backup(client, arguments)
+        return 0
     name = await qualified_service(client, arguments, source.service or destination.service)
     service = await service_files(client, name)
-    with on_interrupt("Interrupted. The copy may be incomplete."):
+    with on_interrupt(_INTERRUPTED):
         if destination.service:
             return await _upload_to_all(service, arguments)
         replica, *others = await service.replicas_to_read()

@@ -34,6 +34,8 @@ shoal forward shop/db 5432
 shoal forward shop/web.2 8080:80
 shoal cp logo.png shop/web:/uploads/
 shoal cp shop/web:/uploads ./uploads
+shoal cp --at "yesterday 18:00" shop/web:/uploads/logo.png .
+shoal cp --backup latest shop/db:/dump.sql .
 shoal scale web=3 worker=2
 shoal scale shop/web=3
 shoal open
@@ -92,6 +94,7 @@ shoal backup create cluster.backup
 shoal backup verify cluster.backup
 shoal app backup shop
 shoal app backups
+shoal app backup-files shop/web:/uploads --at 2h
 shoal app test-restore
 shoal app restore --at "yesterday 18:00"
 shoal restore cluster.backup

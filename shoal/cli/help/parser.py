@@ -21,6 +21,7 @@ _RELEASED_FIRST = {
     "shoal app restore": {"--dry-run", "--from", "--skip-volume"},
     "shoal backup verify": {"--context"},
     "shoal cluster create": {"--help", "--skip-check"},
+    "shoal cp": {"--app"},
     "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans"},
     "shoal env ls": {"--reveal"},
     "shoal host": {

@@ -29,6 +29,7 @@ from shoal.common.linux.background_work import (
     ranked_program,
 )
 from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.snapshot_content import AFTER_DUMP, SnapshotContent
 
 _LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
 _TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
@@ -173,6 +174,17 @@ class Restic:
         except msgspec.MsgspecError as error:
             raise FailedPrecondition(f"cannot read restic's snapshot list: {error}") from error
         return sorted(map(_decoded, found), key=lambda snapshot: (snapshot.time, snapshot.id))
+
+
+def latest_other_files(
+    dump: str, content: SnapshotContent, snapshots: Sequence[Snapshot]
+) -> str:
+    """Return the snapshot of a dump's other files; prefer one that was read after the dump."""
+    for later in snapshots if content.other_files else ():
+        after = later.tags.get(AFTER_DUMP, "")
+        if after and (after.startswith(dump) or dump.startswith(after)):
+            return later.id
+    return content.other_files
 
 
 def literal_pattern(path: str) -> str:

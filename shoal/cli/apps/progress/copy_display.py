@@ -73,6 +73,7 @@ def showing_copy(title: str, progress_at: Callable[[float], CopyProgress]) -> It
     """
     loop, began = asyncio.get_running_loop(), monotonic()
     row: CopyRow | None = None
+    timer: asyncio.TimerHandle
     progress_at(began)
 
     def tick() -> None:

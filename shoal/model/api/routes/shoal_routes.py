@@ -487,6 +487,14 @@ APP_BACKUP_SEARCH = Route(
     "POST", "/shoal/v1/apps/{app}/backups/search", ADMIN, stream=True, feature="backups"
 )
 """List another destination's backups."""
+APP_BACKUP_FILES = Route(
+    "GET", "/shoal/v1/apps/{app}/backups/files", DEPLOYER, stream=True, feature="backups"
+)
+"""List `?path=` in the backup of `&volume=`; `&backup=` or `&at=` chooses an earlier one."""
+APP_BACKUP_ARCHIVE = Route(
+    "GET", "/shoal/v1/apps/{app}/backups/archive", DEPLOYER, stream=True, feature="backups"
+)
+"""Download a path in a backup as a tar archive; with `&raw=1`, a file's content."""
 APP_BACKUP_CREATE = Route("POST", "/shoal/v1/apps/{app}/backups", DEPLOYER, feature="backups")
 """Back up now."""
 APP_RESTORE_TEST = Route(

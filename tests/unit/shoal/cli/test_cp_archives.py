@@ -3,12 +3,13 @@
 import io
 import os
 import tarfile
+import tracemalloc
 from tarfile import DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
 
 from shoal.cli.cp.local_links import local_destination
-from shoal.cli.cp.packing import pack
+from shoal.cli.cp.packing import content_size, pack
 from shoal.cli.cp.paths import Destination
 from shoal.cli.cp.unpacking import unpack
 from shoal.model.errors import ClusterError
@@ -146,3 +147,36 @@ def test_disk_that_cannot_mark_symlinks_gets_none_that_points_outside(elsewhere,
     with pytest.raises(ClusterError, match="tar archive"):
         copy_to("copy", ("d", SYMTYPE, "../elsewhere"))
     assert os.listdir() == ["out"]
+
+
+@pytest.mark.release
+def test_memory_does_not_grow_with_the_number_of_files(tmp_path):
+    def peaks(files):
+        (source := tmp_path / f"in{files}").mkdir()
+        for number in range(files):
+            (source / str(number)).touch()
+        tracemalloc.start()
+        with (tmp_path / "archive").open("w+b") as stream:
+            stream.writelines(pack(str(source), "d", pytest.fail))
+            packing = tracemalloc.get_traced_memory()[1]
+            tracemalloc.reset_peak()
+            stream.seek(0)
+            unpack(stream, "/d", local_destination(str(tmp_path / str(files))), pytest.fail)
+        unpacking = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+        return packing, unpacking
+
+    for few, many in zip(peaks(400), peaks(2400), strict=True):
+        assert many - few < 50_000
+
+
+def test_counted_bytes_add_up_to_the_announced_size(tmp_path):
+    (source := tmp_path / "d").mkdir()
+    (source / "file").write_bytes(bytes(600_001))
+    (source / "hard").hardlink_to(source / "file")
+    (source / "soft").symlink_to("file")
+    packed, unpacked = [], []
+    data = b"".join(pack(str(source), "d", pytest.fail, packed.append))
+    destination = local_destination(str(tmp_path / "out"))
+    unpack(io.BytesIO(data), "/d", destination, pytest.fail, unpacked.append)
+    assert sum(packed) == sum(unpacked) == content_size(str(source)) == 600_001

@@ -7,6 +7,7 @@ import type { AppBackup, VolumeBackupStatus } from "@/api/wire/api.volume_backup
 import { bytes, dateAndTime, sum } from "@/format";
 import { link } from "@/router";
 import { ActionButton, Ago, Badge, Card, type Column, Loaded, Notice, Table } from "@/ui";
+import { BackupFiles } from "./BackupFiles";
 import { RestoreDialog } from "./RestoreDialog";
 import { RestoreProgress, useRestore } from "./RestoreProgress";
 import { useVolumeBackups, VolumeStates } from "./VolumeStates";
@@ -20,6 +21,7 @@ export default function AppBackups({ name }: { name: string }) {
   const finished = [restore.data?.State, ...Volumes.map(({ LastAt }) => LastAt)].join();
   const backups = useGet<AppBackup[]>(Cron ? route : null, finished);
   const [chosen, choose] = useState<{ backup?: AppBackup }>();
+  const [browsed, browse] = useState<AppBackup>();
   const columns: Column<AppBackup>[] = [
     { title: "Taken", cell: ({ TakenAt }) => dateAndTime(TakenAt) },
     {
@@ -55,12 +57,20 @@ export default function AppBackups({ name }: { name: string }) {
       title: "",
       right: true,
       cell: (backup) => (
-        <button
-          aria-description={`Backup of ${dateAndTime(backup.TakenAt)}`}
-          onClick={() => choose({ backup })}
-        >
-          Restore…
-        </button>
+        <div class="row">
+          <button
+            aria-description={`Backup of ${dateAndTime(backup.TakenAt)}`}
+            onClick={() => browse(backup)}
+          >
+            Files…
+          </button>
+          <button
+            aria-description={`Backup of ${dateAndTime(backup.TakenAt)}`}
+            onClick={() => choose({ backup })}
+          >
+            Restore…
+          </button>
+        </div>
       ),
     },
   ];
@@ -108,6 +118,7 @@ export default function AppBackups({ name }: { name: string }) {
           </Loaded>
         </Card>
       )}
+      {browsed && <BackupFiles app={name} backup={browsed} onClose={() => browse(undefined)} />}
       {chosen && (
         <RestoreDialog
           app={name}

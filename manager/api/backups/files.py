@@ -1,0 +1,154 @@
+"""Lists and downloads files from backups: HTTP handlers over `manager.backup.browsing`."""
+
+import asyncio
+import posixpath
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from contextlib import aclosing, asynccontextmanager
+from urllib.parse import quote
+
+import msgspec
+import structlog
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.api.backups.leader_check import check_leader
+from manager.api.backups.storages import storages_of
+from manager.api.leader_relay import relay_download
+from manager.backup.browsing import choice
+from manager.backup.browsing.backup_tree import BackupTree
+from manager.backup.browsing.rights import check_reader
+from manager.backup.volumes.catalog import saved_of_app
+from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.selection import check_app_name
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api.backup_files import ORIGIN, BackupListing
+from shoal.model.api.routes import shoal_routes
+from shoal.model.backups.backup_path import BackupPath
+from shoal.model.backups.volume_backups import DUMP
+from shoal.model.capabilities import Capability
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    ResourceExhausted,
+)
+from shoal.model.volumes.copy_progress import CONTENT_SIZE
+
+_log = structlog.get_logger(__name__)
+
+_PAGE_ENTRIES = 20_000
+_READS_AT_ONCE = 4
+"""Each runs restic, which holds the index of its repository in memory."""
+_UNREAD_SECONDS = 1800.0
+
+
+class BackupFileHandlers:
+    """Handlers that read the storage, on the leader. They involve no node's volume."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._memory = backend.operations.memory
+        self._storages = storages_of(backend)
+        self._reads = asyncio.Semaphore(_READS_AT_ONCE)
+
+    @handles(shoal_routes.APP_BACKUP_FILES)
+    async def list_files(self, call: Call) -> web.StreamResponse:
+        wanted, offset = _wanted(call), call.number("offset", 0)
+        if offset < 0:
+            raise InvalidArgument("offset cannot be negative", field="offset")
+        if (relayed := await self._relay(call)) is not None:
+            return relayed
+        async with self._opened(call.parts["app"], wanted, "list-files") as (tree, path):
+            files, total = await tree.page(path, offset, _PAGE_ENTRIES)
+        return call.json(
+            BackupListing(origin=tree.origin, path=path, files=tuple(files), total=total)
+        )
+
+    @handles(shoal_routes.APP_BACKUP_ARCHIVE)
+    async def download(self, call: Call) -> web.StreamResponse:
+        wanted = _wanted(call)
+        if (relayed := await self._relay(call)) is not None:
+            return relayed
+        async with self._opened(call.parts["app"], wanted, "read-files") as (tree, path):
+            name = posixpath.basename(choice.normalized(wanted.path)) or tree.origin.volume
+            download = await tree.download(path, name)
+            headers = {
+                ORIGIN: quote(msgspec.json.encode(tree.origin)),
+                CONTENT_SIZE: str(download.size),
+            }
+            if call.flag("raw"):
+                return await _send(call, download.content(), headers, download.size)
+            return await _send(call, download.archive(), headers)
+
+    async def _relay(self, call: Call) -> web.StreamResponse | None:
+        await self._backend.read(call)
+        await check_leader(self._backend, Capability.BACKUP_FILES)
+        return await relay_download(self._backend, call)
+
+    @asynccontextmanager
+    async def _opened(
+        self, app: str, wanted: BackupPath, action: str
+    ) -> AsyncIterator[tuple[BackupTree, str]]:
+        """Yield the backup and the path in it, once the read is allowed and audited."""
+        view, operations = self._memory, self._backend.operations
+        if self._storages.scheduled() is None:
+            raise FailedPrecondition(
+                "there is no backup schedule, so the destination is unknown: an admin sets one"
+                " with `shoal backup schedule WHEN --to PLACE --volumes`"
+            )
+        if self._reads.locked():
+            raise ResourceExhausted(
+                f"the leader is reading {_READS_AT_ONCE} backups already: try again when one"
+                " of those copies has ended"
+            )
+        async with self._reads, self._storages.open(None) as repositories:
+            names = await repositories.volumes()
+            location = choice.locate(view, app, wanted, names)
+            if location.repository not in names:
+                raise choice.not_backed_up(view, app, wanted)
+            repository = await repositories.open(location.repository)
+            snapshots = await repository.snapshots()
+            if not (saved := list(saved_of_app(app, location.repository, snapshots))):
+                raise choice.not_backed_up(view, app, wanted)
+            chosen, origin = choice.choose(app, wanted, location, saved)
+            nodes = NodeVolumes(self._backend.agents)
+            await check_reader(view, app, chosen, nodes, operations.checks)
+            if location.needs_dump and chosen.method != DUMP:
+                raise choice.not_backed_up(view, app, wanted)
+            path = choice.path_in_backup(location, chosen)
+            detail = f"backup {origin.backup} of app {app}: {path}"
+            await operations.writer.record("volume", action, origin.volume, detail)
+            yield BackupTree(repository, snapshots, origin), path
+
+
+def _wanted(call: Call) -> BackupPath:
+    check_app_name(call.parts["app"])
+    try:
+        wanted = msgspec.convert(dict(call.request.query), BackupPath)
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise InvalidArgument(f"invalid query: {error}") from error
+    choice.check_request(wanted)
+    return wanted
+
+
+async def _send(
+    call: Call,
+    chunks: AsyncGenerator[bytes, None],
+    headers: Mapping[str, str],
+    length: int | None = None,
+) -> web.StreamResponse:
+    """An error before the first chunk is the response; a later one breaks the connection."""
+    async with aclosing(chunks):
+        chunk: bytes | None = await anext(chunks)
+        kind = "application/x-tar" if length is None else "application/octet-stream"
+        stream = await call.stream(kind, headers, length=length)
+        try:
+            while chunk is not None:
+                async with asyncio.timeout(_UNREAD_SECONDS):
+                    await stream.write(chunk)
+                chunk = await anext(chunks, None)
+        except ClusterError as error:
+            _log.warning("download from a backup failed", reason=str(error))
+            raise
+    return stream.response

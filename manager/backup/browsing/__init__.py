@@ -1,0 +1,1 @@
+"""Lists and reads single files in the backups of volumes."""
