@@ -73,6 +73,7 @@ from manager.orchestration.slots.states import (
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.clock_skew import is_in_future, last_change_of
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay, final_desired_state
+from manager.orchestration.tasks.readiness import CRASHES
 from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
 from manager.orchestration.tasks.slots import (
     SlotKey,
@@ -423,16 +424,22 @@ def _restart_delay(make: TaskMaker, slot: Slot, ended: Task) -> timedelta | None
     is_way_back = start_error(ended) and is_restoring(view, service)
     if not (is_way_back or may_restart(view, ended, slot.tasks)):
         return None
-    delay = max(restart_rule(ended.service_spec).delay, _pull_backoff(ended))
+    delay = max(restart_rule(ended.service_spec).delay, _pull_backoff(slot, ended))
     return max(delay, backoff(view, service, make.now))
 
 
-def _pull_backoff(ended: Task) -> timedelta:
-    """Double the delay after each failed pull, unless the user has set one."""
+def _pull_backoff(slot: Slot, ended: Task) -> timedelta:
+    """Double the delay after repeated failed pulls, unless the user has set one.
+
+    The first `CRASHES` restarts keep their delay, so that a deploy fails as early as without.
+    """
     policy = ended.spec.restart_policy
     if ended.start_after is None or (policy is not None and policy.delay is not None):
         return _AT_ONCE
-    if parse_cause(ended.status.err).kind not in MISSING_IMAGES:
+    tries = [task for task in slot.tasks if task.spec_version == ended.spec_version][-CRASHES:]
+    if not all(
+        t.start_after and parse_cause(t.status.err).kind in MISSING_IMAGES for t in tries
+    ):
         return _AT_ONCE
     return min(2 * (ended.start_after - ended.created_at), LONGEST_BACKOFF)
 

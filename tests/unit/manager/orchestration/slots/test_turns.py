@@ -343,13 +343,13 @@ def test_unhealthy_task_runs_while_the_new_version_cannot_start(order, obstacle)
 
 
 @pytest.mark.parametrize("is_app", [True, False])
-@pytest.mark.parametrize(("delay", "pauses"), [(None, [5, 10, 20, 30, 30]), (7, [7] * 5)])
+@pytest.mark.parametrize(("delay", "pauses"), [(None, [5, 5, 5, 10, 20, 30, 30]), (7, [7] * 7)])
 def test_failed_pulls_of_a_global_service_back_off_unless_it_has_a_delay(is_app, delay, pauses):
     policy = RestartPolicy(condition="any", delay=delay and delay * SECOND)
     shop = Shop(mode=ServiceMode(global_=Global()), restart=policy, is_app=is_app)
     pulls = []
     shop.lacks_image = lambda task: not pulls.append(shop.now)
     shop.node("n2")
-    shop.run(100)
+    shop.run(110)
     seconds = [(later - earlier).total_seconds() for earlier, later in pairwise(pulls[1:])]
-    assert seconds[:5] == pauses
+    assert seconds[:7] == pauses
