@@ -15,7 +15,7 @@ from manager.apps.api_views.canaries import (
 )
 from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.rollout.following import Follower
-from manager.apps.services.service_risks import migration_risks
+from manager.apps.services.service_risks import canary_risks
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
@@ -54,11 +54,8 @@ class CanaryHandlers:
     @handles(shoal_routes.CANARY_ABORT)
     async def abort(self, call: Call) -> web.StreamResponse:
         # It must not wait for counts, or for the answer to a question.
-        view = self._backend.operations.memory
-        canaries = canaries_of(view, call.parts["app"])
-        tasks = (t for canary, _ in canaries for t in view.tasks_of_service(canary.candidate))
-        warnings = [risk.warning for risk in migration_risks(view, tasks)]
-        return await self._decide(call, CanaryDecider.abort, 0, warnings)
+        risks = canary_risks(self._backend.operations.memory, call.parts["app"])
+        return await self._decide(call, CanaryDecider.abort, 0, [r.warning for r in risks])
 
     async def _decide(
         self,

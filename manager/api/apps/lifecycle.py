@@ -17,6 +17,7 @@ from manager.apps.intents.selection import named_services
 from manager.apps.plan.container_data import restart_risks
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.risk_confirmation import identified, unconfirmed
+from manager.apps.services.service_risks import canary_risks
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.deploys import DeployEvent
@@ -45,7 +46,9 @@ class LifecycleHandlers:
     async def stop(self, call: Call) -> web.StreamResponse:
         request = await call.body(LifecycleRequest)
         selection = await self._selection(call, request)
-        risks = await self._risks(call, request)
+        # Stopping any service ends the app's rollout, and with it each canary.
+        canaries = canary_risks(self._operations.memory, call.parts["app"])
+        risks = await self._risks(call, request, more=canaries)
         work = Stop(self._operations, self._clock, *selection)
         await require_new_managers(self._operations.memory, self._ask, Capability.APP_STOP)
         return await _run(call, work, risks, request.confirmed)
@@ -120,14 +123,18 @@ class LifecycleHandlers:
         return call.parts["app"], request.services, timeout
 
     async def _risks(
-        self, call: Call, request: LifecycleRequest, followers: Iterable[str] = ()
+        self,
+        call: Call,
+        request: LifecycleRequest,
+        followers: Iterable[str] = (),
+        more: Iterable[RiskyChange] = (),
     ) -> tuple[RiskyChange, ...]:
         """Return the risks that the request has not confirmed."""
         view, app = self._operations.memory, call.parts["app"]
         named = named_services(view, app, request.services).values()
         others = filter(None, map(view.service_named, sorted(followers)))
         found = await restart_risks(view, (*named, *others), self._ask)
-        risks = identified(self._operations.sealer, app, found)
+        risks = identified(self._operations.sealer, app, dict.fromkeys((*more, *found)))
         return unconfirmed(view, risks, request.confirmed)
 
 

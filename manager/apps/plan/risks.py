@@ -9,19 +9,22 @@ from manager.apps.intents.kinds import Deploy, Scale
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.services.service_risks import adopted_paths, migration_risks, service_risks
+from manager.apps.services.service_risks import (
+    adopted_paths,
+    canary_risks,
+    service_risks,
+    stop_risks,
+)
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.changed_options import device_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.state.lifecycle.first_starts import migrating_tasks
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import image_of, is_job, mounts_in
-from shoal.model.objects import Service, Task
+from shoal.model.objects import Service
 from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
@@ -55,23 +58,12 @@ def deploy_risks(
             risks += _image_change(
                 target, old.spec, step.spec, _kept(view, target, old, mounts)
             )
-    risks += migration_risks(view, _ended_migrations(view, target, steps))
+    app = target.app.name
+    if steps and not isinstance(target.intent, Scale):  # a new rollout ends earlier canaries
+        risks += canary_risks(view, app)
+    removed = [s.before for s in steps if s.before and s.action is Action.REMOVE]
+    risks += stop_risks(view, view.services_of_app(app) if target.intent.swap else removed)
     return tuple(dict.fromkeys(risks))
-
-
-def _ended_migrations(
-    view: View, target: Target, steps: Sequence[ServiceStep]
-) -> Iterator[Task]:
-    """Yield the migrating tasks that end without an update of their own service.
-
-    A new rollout ends the canaries of the one before, and a swap of data stops the app.
-    """
-    removed = {step.spec.name for step in steps if step.action is Action.REMOVE}
-    for task in migrating_tasks(view, view.services_of_app(target.app.name)):
-        spec = task.service_spec
-        is_superseded = is_candidate(spec.labels) and not isinstance(target.intent, Scale)
-        if spec.name in removed or target.intent.swap is not None or (steps and is_superseded):
-            yield task
 
 
 def _kept(

@@ -13,6 +13,7 @@ from manager.state.view import View, adopted_volumes
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk, update_risks
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_global, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
@@ -60,3 +61,9 @@ def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
 def stop_risks(view: View, services: Iterable[Service]) -> list[RiskyChange]:
     """Return the risks of ending all tasks of these services, and their canaries."""
     return migration_risks(view, migrating_tasks(view, services))
+
+
+def canary_risks(view: View, app: str) -> list[RiskyChange]:
+    """Return the risks of ending all canaries of an app."""
+    tasks = migrating_tasks(view, view.services_of_app(app))
+    return migration_risks(view, (t for t in tasks if is_candidate(t.service_spec.labels)))

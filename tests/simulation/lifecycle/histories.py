@@ -455,6 +455,27 @@ async def restore_during_a_migration(owner: Owner) -> None:
     assert not (await owner.status()).says("interrupted")
 
 
+@history()
+async def other_service_is_stopped_beside_a_migrating_canary(owner: Owner) -> None:
+    await owner.deploy(file := {**_with_migrating_server(), "worker": WORKER})
+    owner.meanwhile(owner.deploy(released(file, "web", work=40)))
+    work = await owner.sees_work_by("web", release=2)
+    await owner.restart("worker")
+    await owner.scale("web", 2)
+    assert work.by.end is None
+    await owner.stop("worker")
+
+
+@history()
+async def sidecar_of_a_migrating_task_is_changed(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(_with_migrating_server(domain=""), "web"))
+    owner.meanwhile(owner.deploy(released(file, "web", work=30)))
+    await owner.sees_work_by("web", release=2)
+    owner.meanwhile(owner.restart("side"))
+    await asyncio.sleep(8)
+    await owner.set_variable("side", 1)
+
+
 # -- rule 4
 
 

@@ -104,8 +104,8 @@ class Owner:
     async def restart(self, service: str = "") -> Command:
         return await self._follow("restart", {"Services": [service] * bool(service)}, service)
 
-    async def stop(self) -> Command:
-        return await self._follow("stop", {})
+    async def stop(self, service: str = "") -> Command:
+        return await self._follow("stop", {"Services": [service] * bool(service)}, service)
 
     async def start(self) -> Command:
         return await self._follow("start", {})

@@ -48,7 +48,7 @@ def _stays_stopped(story: Story, stop: Command) -> Iterator[Failure]:
     """Nothing that the stop has overruled starts a program before the next command."""
     later = [c.began for c in story.changes(stop.ended, story.ended) if c.began > stop.began]
     until = min(later, default=story.ended)
-    for run in story.runs:
+    for run in story.runs_of(stop.target) if stop.target else story.runs:
         is_late = run.began < until and run.ended > stop.ended + AFTERWARDS
         if is_late and until > stop.ended + AFTERWARDS:
             at = max(run.began, stop.ended)

@@ -22,6 +22,9 @@ def _rolled_back(story: Story, _volume: Volume, work: Work) -> Iterator[Failure]
     """Shoal does not by itself roll back a service that may be migrating, unless it exited."""
     runs = story.runs_of(work.by.service)
     has_exited = any(run.end is End.EXITED and run.began >= work.by.began for run in runs)
+    owners = story.commands_of("restart", "stop", "abort", until=work.ended)
+    if work.by.is_canary and any(command.began > work.by.began for command in owners):
+        return  # the owner has ended the canary, which the deploy reports as a rollback
     for command in story.commands_of("deploy", until=work.began)[-1:]:
         if work.was_cut_off and not has_exited and work.by.service in command.rolled_back:
             sentence = f"`{command}` rolled {work.by.service} back after {work} was cut off"
