@@ -20,7 +20,10 @@ from manager.orchestration.restarts import task_reaper
 from manager.orchestration.scheduler import schedule
 from manager.orchestration.services import replicated_mode, rolling_update
 from manager.orchestration.slots import transitions
+from manager.orchestration.slots.transitions import release
+from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.state.serving import awaits_successor
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import NodeTotals, View
 from manager.store.kv import KV
 from manager.store.memory import Memory
@@ -125,6 +128,18 @@ def update_all_at_once(view: View, key: str, now: datetime, ids: IdSource) -> De
 def schedule_on_taken_ports(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Ignore which host ports are in use."""
     return schedule.decide(_NoHostPorts(view), key, now, ids)
+
+
+def stop_for_any_refusal(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Stop the old task of each successor that has got no node."""
+    pairs = ((kept_predecessor(view, task), task) for task in view.pending_tasks())
+    return Decision(
+        groups=tuple(
+            Group(release(TaskMaker(view, view.service(new.service_id), now, ids), old, new))
+            for old, new in pairs
+            if old is not None and new.status.err
+        )
+    )
 
 
 def networks_anywhere(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from shoal.model.defaults import restart_rule
 from shoal.model.objects import Node, Task
-from shoal.model.states import Availability, NodeState, RestartCondition, TaskState
+from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.stored_causes import Why, parse_cause
+from tests.simulation.specs import restarts_of
 
 SlotKey = tuple[int, str]
 """(slot number, "") in replicated services, (0, node ID) in global ones."""
@@ -41,14 +41,14 @@ def may_be_finished(tasks: Sequence[Task]) -> bool:
     ended = [task for task in kept if task.status.state in _OWN_ENDS]
     for task in ended:
         rule, is_complete = (
-            restart_rule(task.service_spec),
+            restarts_of(task.service_spec),
             task.status.state is TaskState.COMPLETE,
         )
         if task is not kept[-1] and task.id != kept[-1].replaces:
             continue
-        if rule.condition is RestartCondition.NONE or 0 < rule.max_attempts < len(ended):
+        if rule.condition == "none" or 0 < rule.max_attempts < len(ended):
             return True
-        if rule.condition is RestartCondition.ON_FAILURE and is_complete:
+        if rule.condition == "on-failure" and is_complete:
             return True
     return False
 

@@ -1,15 +1,17 @@
 """Tests the invariant checks: each planted fault must be detected within a few seeds."""
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 
 import pytest
 
+from tests.builders import make_resources, make_spec
 from tests.simulation import planted_faults
 from tests.simulation.components import Components
 from tests.simulation.faults import unplug
 from tests.simulation.planted_faults import Decide, planted
-from tests.simulation.scripted import play, running, start_service
+from tests.simulation.scripted import play, running, start_service, update_service
 from tests.simulation.world import History, World, simulate
 
 SOON = 20
@@ -69,6 +71,20 @@ def test_stopping_tasks_of_down_nodes_is_found_in_short_outages() -> None:
 
     table = planted("start", planted_faults.stop_tasks_of_down_nodes)
     with pytest.raises(AssertionError, match="no successor has taken its place"):
+        play(3, script, table=table)
+
+
+def test_stop_for_a_successor_without_room_is_found() -> None:
+    async def script(world: World) -> None:
+        service = await start_service(world, make_spec(image="web"), 1)
+        too_large = make_spec(image="web", reserve=make_resources(cpus=1000))
+        await update_service(world, service, too_large)
+        await asyncio.sleep(5)
+        await update_service(world, service, make_spec(image="web"))
+
+    play(3, script)
+    table = planted("replacements", planted_faults.stop_for_any_refusal)
+    with pytest.raises(AssertionError, match="successors that do not all fit"):
         play(3, script, table=table)
 
 

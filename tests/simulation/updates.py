@@ -3,7 +3,8 @@
 Each stop of a running task needs a visible reason: its service or slot is no longer wanted, its
 node cannot keep it, another task of its slot runs, or there is an update, which may have no
 more slots down at a time than its parallelism. A slot whose new task has waited for an absent
-node does not count. Delayed tasks must not start too early.
+node does not count, as far as such nodes have room. If an update stops tasks whose successors
+have no node, all of these must fit together. Delayed tasks must not start too early.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,22 +13,12 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from shoal.model.changes import Event
-from shoal.model.defaults import (
-    Mode,
-    UpdateRule,
-    is_host_port,
-    is_job,
-    mode_of,
-    replicas_of,
-    restart_rule,
-    update_rule,
-)
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState, UpdateOrder
+from shoal.model.states import TaskState
+from tests.simulation.room import fit_together, fits, uses_room
 from tests.simulation.slots import (
     SlotKey,
     by_slot,
@@ -36,6 +27,16 @@ from tests.simulation.slots import (
     is_absent,
     may_be_finished,
     slot_key_of,
+)
+from tests.simulation.specs import (
+    Pace,
+    host_ports,
+    is_job,
+    is_replicated,
+    meets,
+    pace_of,
+    replicas_of,
+    restarts_of,
 )
 from tests.simulation.truth import STALE, Revision, ServiceState, Truth
 from tests.simulation.virtual_time import BEGIN
@@ -63,7 +64,9 @@ class Readiness:
         self._truth = truth
         self._down: dict[SlotID, _Down] = {}
         self._excused: set[TaskID] = set()
+        self._refused: set[TaskID] = set()
         self._shutdown_ended: dict[str, float] = {}
+        self._node_changed: dict[str, float] = {}
 
     def _recently_shutting_down(self, node: NodeID | None) -> bool:
         """Whether the node's agent reports a shutdown, or the leader may still think so."""
@@ -73,11 +76,7 @@ class Readiness:
         return bool(machine and machine.is_shutting_down) or self._truth.now() < ended + STALE
 
     def check(self, revision: Revision) -> None:
-        for event in revision.events:
-            if isinstance(event.before, NodeMachine) and event.before.session:
-                self._shutdown_ended[event.before.id] = revision.at
-            if isinstance(event.after, Service) and event.after.update_status is None:
-                self._forget_failed_slots(event.after)
+        self._remember(revision)
         self._forget_excused_slots()
         tasks = [event for event in revision.events if isinstance(event.object, Task)]
         if not tasks:
@@ -97,6 +96,18 @@ class Readiness:
                     self._released(after)
                 self._made(after, revision)
 
+    def _remember(self, revision: Revision) -> None:
+        for event in revision.events:
+            if isinstance(event.before, NodeMachine) and event.before.session:
+                self._shutdown_ended[event.before.id] = revision.at
+            if isinstance(event.before, Node) and _labels(event.before) != _labels(event.after):
+                self._node_changed[event.before.id] = revision.at
+            task = event.after
+            if isinstance(task, Task) and task.status.state <= TaskState.PENDING:
+                self._refused.add(task.id)
+            if isinstance(event.after, Service) and event.after.update_status is None:
+                self._forget_failed_slots(event.after)
+
     def _forget_failed_slots(self, service: Service) -> None:
         """A user's update, even to the same spec, ends the delay after a task that failed."""
         for task in self._truth.view.tasks_of_service(service.id):
@@ -107,20 +118,35 @@ class Readiness:
     def _forget_excused_slots(self) -> None:
         """A replica that waits for a down, drained or paused node leaves the update.
 
-        That node must meet its constraints. A slot that has a task elsewhere waits for nothing.
+        That node must meet its constraints, and have room for it after the older ones. A slot
+        that has a task elsewhere waits for nothing.
         """
         view = self._truth.view
-        absent = {node.id: node for node in view.nodes() if is_absent(node)}
+        absent = {
+            node.id: node for node in view.nodes() if is_absent(node) and node.description
+        }
+        waiting: dict[tuple[ServiceID, int], list[Task]] = {}
         for task in view.pending_tasks() if absent else ():
-            if not task.slot or not task.wanted or not task.status.err:
-                continue
             others = (other for other in self._tasks_of_slot(task) if not other.ended)
-            has_room = any(other.node_id and other.node_id not in absent for other in others)
-            if not has_room and any(
-                _meets(node, task.service_spec) for node in absent.values()
-            ):
-                self._excused.add(task.id)
-                self._down.pop((task.service_id, slot_key_of(task)), None)
+            is_elsewhere = any(
+                other.node_id and other.node_id not in absent for other in others
+            )
+            if task.slot and task.status.err and not is_elsewhere:
+                waiting.setdefault((task.service_id, task.spec_version), []).append(task)
+        for (service, _), tasks in waiting.items():
+            slots = {(service, task.slot) for task in tasks}
+            present = {
+                node.id: [
+                    t for t in self._tasks_on(node) if (t.service_id, t.slot) not in slots
+                ]
+                for node in absent.values()
+            }
+            for task in sorted(tasks, key=creation_order):
+                nodes = (node for node in absent.values() if self._may_meet(node, task))
+                if node := next((n for n in nodes if fits(task, n, present[n.id])), None):
+                    present[node.id].append(task)
+                    self._excused.add(task.id)
+                    self._down.pop((service, slot_key_of(task)), None)
 
     # -- stops
 
@@ -130,13 +156,43 @@ class Readiness:
         for before, _ in revision.stops():
             slot_id = (before.service_id, slot_key_of(before))
             last[slot_id] = max(last.get(slot_id, before), before, key=creation_order)
-        before = (event.before for event in revision.events if isinstance(event.before, Task))
-        unplaced = {task.id for task in before if task.status.state is TaskState.PENDING}
         for task in last.values():
-            self._stopped(task, unplaced)
+            self._stopped(task)
+        self._successors_fit(revision)
 
-    def _stopped(self, task: Task, unplaced: set[TaskID]) -> None:
-        """`unplaced`: the changed tasks that had no node before this revision."""
+    def _successors_fit(self, revision: Revision) -> None:
+        """Check the new tasks without a node whose kept old tasks stop."""
+        view, stopped = self._truth.view, {old.id: old for old, _ in revision.stops()}
+        released = [
+            event.after
+            for event in revision.events
+            if isinstance(event.after, Task) and event.after.replaces in stopped
+            if event.after.wanted and event.after.status.state <= TaskState.PENDING
+            if event.after.start_after and event.after.start_after == event.after.updated_at
+        ]
+        if not released:
+            return
+        nodes = [node for node in view.nodes() if node.description is not None]
+        wanted = [
+            (
+                task,
+                [n for n in nodes if task.node_id in (None, n.id) and self._may_meet(n, task)],
+            )
+            for task in released
+        ]
+        if not fit_together(wanted, {node.id: self._tasks_on(node) for node in nodes}):
+            names = ", ".join(self._truth.name(stopped[task.replaces]) for task in released)
+            self._truth.report(f"{names} stopped for successors that do not all fit")
+
+    def _may_meet(self, node: Node, task: Task) -> bool:
+        """Whether a node meets the task's constraints, or the leader may still think so."""
+        changed = self._node_changed.get(node.id, float("-inf"))
+        return meets(node, task.service_spec) or self._truth.now() < changed + STALE
+
+    def _tasks_on(self, node: Node) -> list[Task]:
+        return list(filter(uses_room, self._truth.view.tasks_of_node(node.id)))
+
+    def _stopped(self, task: Task) -> None:
         service = self._truth.view.service(task.service_id)
         if service is None or is_job(service.spec) or self._truth.recently_unfit(task.node_id):
             return
@@ -159,7 +215,7 @@ class Readiness:
             return
         if replaced:
             return
-        rules = [update_rule(held.spec, rollback=held.back) for held in recent_states]
+        rules = [pace_of(held.spec, rollback=held.back) for held in recent_states]
         if not any(
             _stops_first(rule, held, task)
             for rule, held in zip(rules, recent_states, strict=True)
@@ -170,7 +226,9 @@ class Readiness:
             return
         slot_id = (task.service_id, slot_key_of(task))
         # The deadline of a successor that found no node has run while the old task was kept.
-        began = ((t.created_at - BEGIN).total_seconds() for t in beside if t.id in unplaced)
+        began = (
+            (t.created_at - BEGIN).total_seconds() for t in beside if t.id in self._refused
+        )
         self._down[slot_id] = _Down(service.spec_version, max(began, default=self._truth.now()))
         busy = [
             (key[1], down)
@@ -199,12 +257,12 @@ class Readiness:
         node = self._truth.view.node(identity)
         return down.version != service.spec_version and (node is None or is_absent(node))
 
-    def _busy(self, down: _Down, service: Service, rules: Sequence[UpdateRule]) -> bool:
+    def _busy(self, down: _Down, service: Service, rules: Sequence[Pace]) -> bool:
         now = self._truth.now()
-        deadline = min(rule.deadline for rule in rules).total_seconds()
+        deadline = min(rule.deadline for rule in rules)
         if now >= down.since + deadline - SLACK:
             return False
-        delay = min(rule.delay for rule in rules).total_seconds()
+        delay = min(rule.delay for rule in rules)
         if down.settled is None:
             return True
         return down.version == service.spec_version and now < down.settled + delay - SLACK
@@ -233,7 +291,7 @@ class Readiness:
         self, service: Service, task: Task, recent_states: Sequence[ServiceState]
     ) -> bool:
         """Whether there are more slots, running or finished, than a recent spec asks for."""
-        if mode_of(service.spec) is not Mode.REPLICATED:
+        if not is_replicated(service.spec):
             return False
         occupied = {
             slot_key
@@ -258,7 +316,7 @@ class Readiness:
         if service is None:
             return
         recent_states = self._truth.recent_states(service)
-        if mode_of(service.spec) is Mode.REPLICATED:
+        if is_replicated(service.spec):
             wanted = [t for t in self._truth.view.tasks_of_service(service.id) if t.wanted]
             slots = len({slot_key_of(other) for other in wanted})
             most = max(replicas_of(held.spec) for held in recent_states)
@@ -308,7 +366,7 @@ class Readiness:
                 held_until = before.start_after
                 if held_until is not None and self._instant() < held_until:
                     self._truth.report(f"{self._truth.name(before)} was followed too soon")
-                delay = restart_rule(task.service_spec).delay
+                delay = timedelta(seconds=restarts_of(task.service_spec).delay)
                 start = task.start_after or task.created_at
                 if delay and start < task.created_at + delay:
                     self._truth.report(
@@ -325,21 +383,17 @@ def is_misplaced(truth: Truth, task: Task, recent_states: Sequence[ServiceState]
     if node is None:
         return True
     specs = (task.service_spec, *(held.spec for held in recent_states))
-    return not all(_meets(node, spec) for spec in specs)
+    return not all(meets(node, spec) for spec in specs)
 
 
-def _meets(node: Node, spec: ServiceSpec) -> bool:
-    placement = spec.task_template.placement
-    return placement is None or not first_unmet(parse_all(placement.constraints), node)
+def _labels(node: object) -> object:
+    """Return what constraints can ask about."""
+    return (node.spec.labels, node.role, node.description) if isinstance(node, Node) else None
 
 
 def makes_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
     return one.task_template == other.task_template and one.endpoint_spec == other.endpoint_spec
 
 
-def _stops_first(rule: UpdateRule, held: ServiceState, task: Task) -> bool:
-    if rule.order is not UpdateOrder.START_FIRST:
-        return True
-    endpoint = held.spec.endpoint_spec
-    ports = endpoint.ports if endpoint is not None else ()
-    return not task.slot and any(is_host_port(port) for port in ports)
+def _stops_first(rule: Pace, held: ServiceState, task: Task) -> bool:
+    return not rule.starts_first or (not task.slot and bool(host_ports(held.spec)))

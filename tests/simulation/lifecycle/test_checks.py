@@ -12,6 +12,7 @@ from tests.simulation.world import Size
 
 ROOT = Path(__file__).parents[3]
 PRODUCT = ("agent", "manager", "proto", "shoal")
+DECISIONS_OF_THE_MODEL = ("shoal.model.defaults", "shoal.model.services.")
 
 
 @pytest.mark.parametrize("fault", PLANTED, ids=lambda fault: fault.plant.__name__)
@@ -41,6 +42,7 @@ def test_checks_of_updates_import_only_the_store_of_the_manager() -> None:
     imported = imports_of("tests.simulation.updates")
     of_daemons = {name for name in imported if name.startswith(("agent.", "manager."))}
     assert {name.split(".")[1] for name in of_daemons} == {"store"}
+    assert not {name for name in imported if name.startswith(DECISIONS_OF_THE_MODEL)}
 
 
 def test_rules_import_nothing_of_the_product() -> None:
