@@ -46,6 +46,7 @@ from scripts.benchmarks import (
     stalls,
     start,
     store,
+    stuck_updates,
     volume,
 )
 from scripts.benchmarks.cost import parts as cost
@@ -61,6 +62,10 @@ def main() -> int:
     schedule_parser = benchmarks.add_parser("schedule")
     for flag, default in (("tasks", 100_000), ("nodes", 5_000), ("more", 100), ("passes", 200)):
         schedule_parser.add_argument(f"--{flag}", type=int, default=default)
+    stuck_parser = benchmarks.add_parser("stuck-updates")
+    stuck_parser.add_argument("--commit", default=regression.PREVIOUS_RELEASE)
+    for flag, default in (("updates", 200), ("nodes", 50), ("passes", 7)):
+        stuck_parser.add_argument(f"--{flag}", type=int, default=default)
     network_parser = benchmarks.add_parser("network")
     network_parser.add_argument("--rounds", type=int, default=5)
     network_parser.add_argument("--seconds", type=float, default=2.0)
@@ -462,6 +467,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "layers": lambda arguments: layers.layers(
         arguments.layers, arguments.files, arguments.rounds
+    ),
+    "stuck-updates": lambda arguments: stuck_updates.stuck_updates(
+        arguments.commit, arguments.updates, arguments.nodes, arguments.passes
     ),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes

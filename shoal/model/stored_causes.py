@@ -141,7 +141,7 @@ NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
 """Other tasks use the resources or IP addresses that a task needs."""
 
 
-class StoredCause(Struct, frozen=True):
+class StoredCause(Struct, frozen=True, cache_hash=True):
     """A row of the table with its values. `refusals` are labelled with a count or a node."""
 
     kind: Why

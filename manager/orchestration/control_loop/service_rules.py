@@ -7,6 +7,7 @@ from manager.orchestration.control_loop import (
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.state.lifecycle.unattended_tasks import is_unattended
+from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_unhealthy
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
@@ -189,8 +190,10 @@ def _prepared_first(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Task)
 def _freed_room(event: Event, view: View) -> Iterable[str]:
-    """Wake the services whose tasks have found no node, when any task leaves or is to leave."""
-    if not frees_room(event.before, event.after):
+    """Wake the updates that may be excused, now that an absent node has more room."""
+    task = event.object
+    node = view.node(task.node_id) if isinstance(task, Task) and task.node_id else None
+    if node is None or not (frees_room(event.before, event.after) and is_absent(view, node)):
         return ()
     return dict.fromkeys(task.service_id for task in view.pending_tasks() if task.status.err)
 

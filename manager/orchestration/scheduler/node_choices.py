@@ -15,7 +15,7 @@ from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import label_readers
 from manager.orchestration.scheduler.volume_holds import why_held
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
-from manager.state.node_fit.filters import Demand, Filter
+from manager.state.node_fit.filters import Demand, Filter, ready, subnet
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
 from manager.state.sidecars import shares_namespaces
@@ -24,6 +24,8 @@ from manager.state.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.stored_causes import StoredCause, Why
+
+_OF_THE_NODE = (ready, subnet)
 
 
 class NodeChoices:
@@ -35,6 +37,7 @@ class NodeChoices:
         self.load = Load(view)
         self.reserved = ReservedRoom(view, self.load)
         self.apps = AppNodes(view)
+        self._closed: dict[NodeID, StoredCause | None] = {}
 
     @cached_property
     def volumes(self) -> VolumeHosts:
@@ -44,9 +47,19 @@ class NodeChoices:
     def sidecars(self) -> SidecarPlacement:
         return SidecarPlacement(self._view, self.load, self.volumes, self.apps)
 
+    def filters(self, demand: Demand) -> tuple[Filter, ...]:
+        """Return a demand's filters. Those that ask only about the node run once a pass."""
+        rest = (check for check in relevant_filters(demand) if check not in _OF_THE_NODE)
+        return self._why_closed, *rest
+
+    def _why_closed(self, demand: Demand, node: Node, load: Load) -> StoredCause | None:
+        if node.id not in self._closed:
+            self._closed[node.id] = refusal(demand, node, load, _OF_THE_NODE)
+        return self._closed[node.id]
+
     def suitable(self, task: Task, demand: Demand, nodes: Sequence[Node]) -> list[Node]:
         """Return those nodes that can take a task once no other task writes to its data."""
-        view, filters = self._view, relevant_filters(demand)
+        view, filters = self._view, self.filters(demand)
         if task.node_id is not None:
             nodes = [node for node in nodes if node.id == task.node_id]
         nodes = [node for node in nodes if refusal(demand, node, self.load, filters) is None]

@@ -29,7 +29,7 @@ from manager.orchestration.scheduler.volume_hosts import (
 )
 from manager.orchestration.slots.transitions import stop
 from manager.state.node_fit.filters import Demand, Filter, demand_of
-from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
+from manager.state.node_fit.pipeline import ENOUGH_NODES, explain, refusal
 from manager.state.serving import awaits_successor, is_down
 from manager.state.sidecars import shares_namespaces
 from manager.state.slot_marks import kept_predecessor
@@ -185,7 +185,7 @@ class SchedulingPass:
     ) -> Iterable[Group]:
         first = tasks[0]
         demand = demand_of(first.service_spec, tasks_per_node)
-        filters = (*relevant_filters(demand), *self._trial)
+        filters = (*self._choices.filters(demand), *self._trial)
 
         def place(some: Sequence[Task], checks: Sequence[Filter]) -> Iterable[Group]:
             if not shares_namespaces(self._view, first.service_spec):

@@ -8,6 +8,7 @@ A new filter needs its reason in `Why`, and an entry in `pipeline.relevant_filte
 """
 
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 
 import msgspec
 
@@ -160,10 +161,17 @@ def plugins(demand: Demand, node: Node, load: Load) -> StoredCause | None:
 
 def host_port(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The task's host-mode ports are free on the node."""
-    for port in sorted(demand.host_ports):
+    for port, why in _port_refusals(demand.host_ports):
         if load.holds_port(node.id, port):
-            return Why.PORT_IN_USE(str(port[1]), port[0])
+            return why
     return None
+
+
+@lru_cache(maxsize=256)
+def _port_refusals(
+    ports: frozenset[tuple[str, int]],
+) -> tuple[tuple[tuple[str, int], StoredCause], ...]:
+    return tuple((port, Why.PORT_IN_USE(str(port[1]), port[0])) for port in sorted(ports))
 
 
 def max_replicas(demand: Demand, node: Node, load: Load) -> StoredCause | None:

@@ -67,6 +67,7 @@ class Load:
     def __init__(self, view: View) -> None:
         self._view = view
         self._placed: dict[NodeID, PassTotals] = {}
+        self._free: dict[NodeID, FreeResources] = {}
         self.placed_tasks = 0
 
     def is_shutting_down(self, node: NodeID) -> bool:
@@ -90,7 +91,17 @@ class Load:
         return count + (placed.host_ports.get(port, 0) if placed is not None else 0) > 0
 
     def available(self, node: Node, *, generic: bool) -> FreeResources:
-        """Return a node's free resources, including generic ones only if `generic`."""
+        """Return a node's free resources, including generic ones only if `generic`.
+
+        The caller must not change the result.
+        """
+        if generic:
+            return self._free_resources(node, generic=True)
+        if node.id not in self._free:
+            self._free[node.id] = self._free_resources(node, generic=False)
+        return self._free[node.id]
+
+    def _free_resources(self, node: Node, *, generic: bool) -> FreeResources:
         has = (node.description or _NO_DESCRIPTION).resources
         totals = self._view.totals(node.id)
         placed = self._placed.get(node.id)
@@ -154,10 +165,12 @@ class Load:
     def count(self, usage: Usage, sign: int) -> None:
         """Take room on a node (sign 1), or free it (sign -1)."""
         node, wanted, generic, ports = usage
+        self._free.pop(node, None)
         placed = self._placed.get(node) or self._placed.setdefault(node, PassTotals())
         placed.nano_cpus += sign * wanted.nano_cpus
         placed.memory_bytes += sign * wanted.memory_bytes
-        _merge(placed.host_ports, dict.fromkeys(ports, sign))
+        if ports:
+            _merge(placed.host_ports, dict.fromkeys(ports, sign))
         for resource in generic:
             if resource.discrete_resource_spec is not None:
                 found = resource.discrete_resource_spec

@@ -21,6 +21,8 @@ from shoal.model.spec.task import (
 from shoal.model.stored_causes import StoredCause, Why
 
 NOTHING_RESERVED = Resources()
+_NO_CPU = Why.NOT_ENOUGH("CPU")
+_NO_MEMORY = Why.NOT_ENOUGH("memory")
 
 
 class FreeResources(msgspec.Struct, kw_only=True):
@@ -108,9 +110,9 @@ def free_generic_resources(
 def missing_resource(wanted: Resources, free: FreeResources) -> StoredCause | None:
     """Return why a reservation does not fit on a node; None if it fits."""
     if wanted.nano_cpus > free.nano_cpus:
-        return Why.NOT_ENOUGH("CPU")
+        return _NO_CPU
     if wanted.memory_bytes > free.memory_bytes:
-        return Why.NOT_ENOUGH("memory")
+        return _NO_MEMORY
     if wanted.generic_resources:
         return _claim(wanted.generic_resources, free)[1]
     return None

@@ -11,6 +11,7 @@ from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import Task
 from shoal.model.replication.requests import Action
 from shoal.model.services.endpoint_options import IPV4_ADDRESS
+from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.spec.network import IPAM, IPAMConfig
 from shoal.model.spec.service import Global, PortConfig, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Mount, NetworkAttachmentConfig, Placement
@@ -216,6 +217,27 @@ def test_new_service_cannot_take_the_room_of_a_swap(kind: str) -> None:
     assert cluster.updated() == {"x", "y"}
 
 
+@pytest.mark.parametrize(("a", "b"), SWAPS.values(), ids=SWAPS)
+def test_swap_goes_on_without_its_records_as_after_an_older_leader(a, b) -> None:
+    cluster = Services(nodes=2, a=a, b=b)
+    cluster.write(a=b, b=a)
+    cluster.decide()
+    records = tuple(cluster.tables.all_keyed(ReservedNode))
+    assert len(records) == 2
+    for record in records:
+        cluster.drop(record.id)
+    cluster.run()
+    assert cluster.updated() == {"a", "b"}
+    assert not cluster.tables.all_keyed(ReservedNode)
+
+
+def test_waiting_service_cannot_take_the_last_address_from_an_update() -> None:
+    cluster = Services(early=address(), x=address())
+    cluster.update(early=address() | {"replicas": 3})
+    cluster.update(x=address() | NEW_IMAGE)
+    assert "x" in cluster.updated()
+
+
 def test_reserved_room_is_free_again_once_the_update_is_taken_back() -> None:
     cluster = Services(x=ports(80), y=ports(81))
     cluster.write(x=ports(81, 90), y=ports(80))
@@ -223,13 +245,6 @@ def test_reserved_room_is_free_again_once_the_update_is_taken_back() -> None:
     cluster.write(x=ports(82), other=ports(90))
     cluster.step(lambda task: task.wanted)
     assert cluster.runs("other")
-
-
-def test_new_task_gets_the_last_address_from_its_old_task() -> None:
-    cluster = Services(other=address(), x=address())
-    cluster.update(other=address() | {"replicas": 3})
-    cluster.update(x=address() | NEW_IMAGE)
-    assert "x" in cluster.updated()
 
 
 def test_old_task_is_not_stopped_for_a_full_network_on_which_it_has_no_address() -> None:
