@@ -5,10 +5,14 @@ import asyncio
 import pytest
 
 from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.settings_requests import SettingsRequests
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.history.settings import VARIABLE
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.services.service_specs import with_force_update
 from manager.store.tables import tables_of
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.settings import VariablesChange
 from tests.unit.manager.apps.app_cluster import APP, simulated
 from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.rollout.visited_app import DOWNTIME, announced, app, volume
@@ -252,3 +256,20 @@ async def test_downtime_is_announced_once_and_before_the_first_write(shop):
     follower = await deployer.begin(intent, 0, announce)
     assert heard == [(True, revision)]
     assert not any(notice.startswith(DOWNTIME) for notice in follower.notices)
+
+
+@simulated
+async def test_change_of_a_variable_announces_downtime_before_it_is_stored(shop):
+    await shop.deploy(app(web=server(volumes=volume())))
+    operations, clock = shop.manager.operations, shop.manager.clock
+    change = VariablesChange(set={"MODE": "new"}, services=("web",))
+    checked = await SettingsRequests(operations, clock, APP).of_variables(change)
+    deployer = Deployer(operations, clock, shop.answer)
+    revision, heard = shop.memory.revision, []
+
+    async def announce(notice):
+        heard.append((notice.startswith(DOWNTIME), shop.memory.revision))
+
+    intent = checked.intent(APP, VARIABLE)
+    await SettingsRollout(operations, deployer, intent, change).begin(announce)
+    assert heard == [(True, revision)]
