@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
-from manager.apps.rollout.order.old_service import has_replaced_old_service
+from manager.apps.rollout.order.old_service import has_replaced_old_service, may_go_back
 from manager.apps.rollout.reporting.failures import failed_state, is_job_given_up
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
@@ -420,7 +420,8 @@ class ServiceDecider:
     def fail(self, trouble: Trouble) -> None:
         """Mark the service as failed, and record the reason and its current state."""
         is_first = self.timers.rolls_back_for is None and Effect.RESTORE not in self._tried
-        if is_first and has_replaced_old_service(self.step, self.service, self.phase):
+        is_undone = is_first and has_replaced_old_service(self.step, self.service, self.phase)
+        if is_undone and may_go_back(self._view, self.service, self._at.rollout.timeout):
             self.restore(trouble)
             return
         is_written = not (self.phase is Phase.WAITING or self.awaits_canary)

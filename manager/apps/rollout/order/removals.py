@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.order.old_service import may_go_back
 from manager.apps.rollout.order.takers import Takers
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
@@ -105,6 +106,9 @@ class Removals:
             if not successors or dropped.phase is not Phase.SUCCEEDED:
                 continue
             if any(other.phase is not Phase.FAILED for other in successors):
+                continue
+            timeout = self._at.rollout.timeout
+            if not all(may_go_back(self._view, other.service, timeout) for other in successors):
                 continue
             in_the_way = [other for other in successors if other.service is not None]
             for other in in_the_way:
