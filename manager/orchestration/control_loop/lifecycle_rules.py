@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.state.lifecycle.service_data import is_data_gone
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
@@ -113,7 +114,8 @@ def first_start(event: Event, view: View) -> Iterable[str]:
             claims = view.all_keyed(VolumeClaim, spec.name) if app else ()
             return (app,) if has_record else _apps_that_lack(view, claims)
         case Node() | NodeRestart():
-            return [*_apps_with(view, FirstStarts), *_apps_with(view, Migrations)]
+            lacking = _apps_that_lack(view, view.all_keyed(VolumeClaim))
+            return [*lacking, *_apps_with(view, FirstStarts), *_apps_with(view, Migrations)]
         case NodeVolumes():
             lacking = _apps_that_lack(view, view.all_keyed(VolumeClaim))
             return [*lacking, *_apps_with(view, Migrations)]
@@ -147,13 +149,8 @@ def _apps_with(view: View, kind: type[KeyedObject]) -> list[str]:
 
 
 def _apps_that_lack(view: View, claims: Iterable[VolumeClaim]) -> list[str]:
-    """Return the apps of the claims whose node reports that it has no such volume."""
-    services = (
-        view.service_named(claim.service)
-        for claim in claims
-        if (known := view.keyed(NodeVolumes, claim.node_id))
-        and known.report.lacks(claim.volume)
-    )
+    """Return the apps of the claims whose data is gone."""
+    services = (view.service_named(c.service) for c in claims if is_data_gone(view, c))
     return sorted({app_of(service.spec.labels) for service in filter(None, services)} - {""})
 
 

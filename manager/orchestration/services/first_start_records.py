@@ -26,7 +26,7 @@ from manager.state.lifecycle.first_starts import (
     new_migrations,
     writes_to,
 )
-from manager.state.lifecycle.service_data import has_data
+from manager.state.lifecycle.service_data import has_data, is_data_gone
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
@@ -43,7 +43,7 @@ from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import is_named_by_node
-from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
+from shoal.model.volumes.locations import VolumeClaim
 
 Starts = Mapping[str, FirstStart]
 _MOST_OF_SERVICE, _MOST_OF_APP = 10, 200
@@ -136,7 +136,7 @@ def _recording(
 
 
 def _has_other_data(view: View, app: str) -> bool:
-    """Whether the app's data is being restored, or a volume of it was removed.
+    """Whether the app's data is being restored, or a volume of it is gone.
 
     Such data may need an import or a recovery, or be older than the release and get migrated.
     """
@@ -154,12 +154,10 @@ def _has_other_data(view: View, app: str) -> bool:
 
 
 def _lacks_volume(view: View, service: Service) -> bool:
-    """Whether no task runs, and all nodes on which the service had a volume report it gone."""
+    """Whether no task runs, and a volume is gone from all nodes on which the service had it."""
     is_gone: dict[str, bool] = {}
     for claim in view.all_keyed(VolumeClaim, service.spec.name):
-        known = view.keyed(NodeVolumes, claim.node_id)
-        lacks = known is not None and known.report.lacks(claim.volume)
-        is_gone[claim.volume] = lacks and is_gone.get(claim.volume, True)
+        is_gone[claim.volume] = is_data_gone(view, claim) and is_gone.get(claim.volume, True)
     if not any(is_gone.values()) or any(map(is_up, view.tasks_of_service(service.id))):
         return False
     volumes = (storage.source for storage in data_mounts(service.spec).values())

@@ -2,11 +2,15 @@
 
 from collections.abc import Iterable
 
+from manager.state.serving import is_down
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.objects import Service
+from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.states import Availability
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 
 def has_data(view: View, service: Service) -> bool:
@@ -32,3 +36,14 @@ def data_names(view: View, services: Iterable[Service]) -> set[str]:
         if (adopted := adopted_volumes(view, service)) is not None:
             names.update(adopted.names.values())
     return names
+
+
+def is_data_gone(view: View, claim: VolumeClaim) -> bool:
+    """Whether the claim's node reports no such volume, or the service gives it up there."""
+    if (known := view.keyed(NodeVolumes, claim.node_id)) and known.report.lacks(claim.volume):
+        return True
+    service, node = view.service_named(claim.service), view.node(claim.node_id)
+    abandoned = abandoned_hosts(service.spec.labels) if service is not None else ()
+    if claim.node_id.lower() not in abandoned and claim.hostname.lower() not in abandoned:
+        return False
+    return node is None or is_down(node) or node.spec.availability == Availability.DRAIN
