@@ -9,16 +9,20 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
+from manager.state.lifecycle.expected_ports import is_ready_at_start
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
+from manager.state.lifecycle.service_data import has_data
 from manager.state.service_calls import needs
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
+from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
@@ -82,15 +86,23 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
         return is_updating or any(task.replaces is None for task in starting)
     starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
     has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
-    if _listens_by(first) <= at or has_overlapped:
+    if _listens_by(view, dependency, first) <= at or has_overlapped:
         return False
     updated_at = status.completed_at if status is not None else None
     is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
     return is_of_update or first.replaces is None
 
 
-def _listens_by(running: Task) -> datetime:
-    """A task without a health check also counts as ready once the wait for its port is over."""
+def _listens_by(view: View, service: Service, running: Task) -> datetime:
+    """A task without a health check also counts as ready once the wait for its port is over.
+
+    Without an old task there is no such wait, so a rollout gives a database that time.
+    """
+    spec = running.service_spec
+    if running.replaces is None and is_ready_at_start(spec) and has_data(view, service):
+        rollout = view.keyed(AppRollout, app_of(spec.labels))
+        if rollout and rollout.is_running and rollout.created_at <= running.created_at:
+            return running.reported_at + timedelta(seconds=LISTEN_SECONDS)
     is_closed = parse_cause(running.status.message).kind is Why.STARTED_WITHOUT_PORTS
     return running.reported_at + (DEPENDENCY_START if is_closed else timedelta())
 
