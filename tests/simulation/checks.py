@@ -146,7 +146,7 @@ class LeaderWrites:
 
 def _leaders_own(event: Event) -> str:
     match event.before, event.after:
-        case (None, Task() as made):
+        case (None, Task() as made) if made.reason != "started again":  # by `shoal app start`
             return f"made task {made.id}"
         case (Task() as gone, None):
             return f"deleted task {gone.id}"

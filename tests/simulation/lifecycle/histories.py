@@ -102,6 +102,15 @@ async def client_exits_until_its_updated_database_listens(owner: Owner) -> None:
 
 
 @history()
+async def stopped_client_is_updated_and_exits_until_its_database_listens(owner: Owner) -> None:
+    database = replace(DATABASE, has_check=False, start=12)
+    site = changed(SITE, "web", is_impatient=True)
+    await owner.deploy(file := with_backend(site, "web", "db", database))
+    await owner.stop()
+    await owner.deploy(released(file, "web"))
+
+
+@history()
 async def app_is_stopped_and_started(owner: Owner) -> None:
     await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
     await owner.stop()
@@ -343,6 +352,16 @@ async def two_services_swap_their_full_nodes(owner: Owner) -> None:
     assert swap.exit_code == 0, swap.result
 
 
+@history(nodes=2)
+async def sidecar_is_dropped_while_its_owner_waits_for_it(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    file = released(released(file, "side", start=20), "web", port=8080)
+    owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(8)
+    await owner.deploy(without(file, "side"), "--remove-orphans", "--no-canary")
+    owner.world.must_rest = True
+
+
 # -- rule 3
 
 
@@ -474,6 +493,27 @@ async def sidecar_of_a_migrating_task_is_changed(owner: Owner) -> None:
     owner.meanwhile(owner.restart("side"))
     await asyncio.sleep(8)
     await owner.set_variable("side", 1)
+
+
+@history(nodes=2)
+async def client_migrates_a_database_that_has_abandoned_its_data(owner: Owner) -> None:
+    site = changed(SITE, "web", work=20, database="db", has_check=True)
+    await owner.pause("n1")
+    await owner.deploy(file := with_backend(site, "web", "db", DATABASE))
+    await owner.activate("n1")
+    await owner.remove_node("n2")
+    await owner.deploy(changed(changed(file, "db", abandons="n2"), "web", variable=1))
+
+
+@history(nodes=2)
+async def node_is_drained_during_a_migration_in_another_mode(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", node="n2"))
+    owner.meanwhile(owner.deploy(released(file, "web", work=60, replicas=0)))
+    await owner.sees_work_by("web", release=2)
+    await owner.drain("n2")
+    await asyncio.sleep(30)
+    await owner.activate("n2")
+    await asyncio.sleep(10)
 
 
 # -- rule 4

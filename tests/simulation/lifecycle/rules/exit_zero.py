@@ -157,7 +157,7 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
     has_orphans = any(old.keys() - file.keys() for old in story.files(command.began))
     if has_orphans and "--remove-orphans" not in command.flags:
         return  # an orphan may hold a port or a volume
-    if "--preview" in command.flags and not command.lines:
+    if "--preview" in command.flags and command.says("cannot have a canary"):
         return  # not every change can have a preview
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
