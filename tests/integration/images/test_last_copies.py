@@ -2,14 +2,17 @@
 
 from collections.abc import Collection
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from agent.api.images.handlers import ImageHandlers
 from agent.image_cleanup.garbage_collection import MIN_AGE
 from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import Endpoint
 from agent.images.sharing import offered_digest
+from shoal.common.engine_http.query import Filters
 from shoal.common.pki.image_tickets import Signers
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import Conflict, NotFound, Unavailable
@@ -119,6 +122,20 @@ async def test_full_disk_keeps_the_image_of_a_cron_job(host: Host, cluster: Clus
     host.clock.time += MIN_AGE
     await host.collector.check()
     assert [image.id for image in host.store.list()] == [report.id]
+
+
+async def test_prune_keeps_the_image_of_a_cron_job(host: Host, cluster: Cluster) -> None:
+    report, _ = [await host.have(name, pulled=True) for name in ("report", "other")]
+    cluster.scheduled = {host.store.find(report).manifest_digest}
+    cluster.elsewhere = {image.manifest_digest for image in host.store.list()}
+    handlers = ImageHandlers(host.store, SimpleNamespace(events=host.events), host.clock)
+    everything = Filters({"dangling": ("false",)})
+    call = SimpleNamespace(filters=lambda _: everything, json=lambda body: body)
+    await handlers.prune(call)
+    assert [image.id for image in host.store.list()] == [report]
+    cluster.scheduled = set()
+    await handlers.prune(call)
+    assert host.store.list() == ()
 
 
 async def test_last_copy_is_removed_only_with_force(host: Host, cluster: Cluster) -> None:
