@@ -79,11 +79,11 @@ class VolumeTransferHandlers:
             times = (stop_time(view, job.spec).total_seconds() for job in jobs)
             users = (t for node in hold.nodes for t in users_of(view, hold.volumes, node))
             migrations = (risk.message for risk in migration_risks(view, users))
-            about_jobs = (t for job in jobs for t in running_jobs.about_stop(view, job))
+            lost = (text for app in apps for text in running_jobs.about_lost_runs(view, app))
             status = replace(
                 status,
                 stop_seconds=max((status.stop_seconds, *times)),
-                warnings=(*migrations, *about_jobs),
+                warnings=(*migrations, *map(running_jobs.about_stop, jobs), *lost),
             )
             return Group(changes, f"volume {', '.join(hold.volumes)} held"), status
 

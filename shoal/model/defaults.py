@@ -219,6 +219,17 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     )
 
 
+def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateConfig:
+    """Return the config that `shoal deploy` stores for a service without one."""
+    return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
+
+
+def has_default_update_config(spec: ServiceSpec) -> bool:
+    """Whether `shoal deploy` chose the service's `update_config`, and not its user."""
+    order, actions = update_rule(spec).order, (FailureAction.ROLLBACK, FailureAction.CONTINUE)
+    return any(spec.update_config == default_update_config(order, action) for action in actions)
+
+
 def moves_start_first(spec: ServiceSpec) -> bool:
     """Whether moves between nodes are start-first; never with local volumes."""
     return update_rule(spec).order is UpdateOrder.START_FIRST and not local_volumes(spec)

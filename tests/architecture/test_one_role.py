@@ -41,7 +41,8 @@ def test_only_the_role_reads_how_long_a_service_has_run() -> None:
 
 
 def test_only_the_known_modules_ask_for_a_role() -> None:
-    assert files_with(r"lifecycle\.roles import (\([^)]*|.*)\brole\b") == ROLE_READERS
+    pattern = r"lifecycle\.roles import (\([^)]*|.*)\b(role|is_probably_job|is_job_by_name)\b"
+    assert files_with(pattern) == ROLE_READERS
 
 
 def test_no_other_function_is_named_like_a_guess() -> None:

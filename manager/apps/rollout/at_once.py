@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.address_budget import free_addresses
-from manager.apps.services.service_specs import can_overlap, default_update_config
+from manager.apps.services.service_specs import can_overlap
 from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.tasks.new_tasks import TaskMaker
@@ -23,7 +23,7 @@ from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.members.groups import certain_members
 from shoal.model.capabilities import Capability
-from shoal.model.defaults import is_job, mounts_in, update_rule
+from shoal.model.defaults import default_update_config, is_job, mounts_in, update_rule
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID, NodeID
 from shoal.model.objects import Service, Task

@@ -16,6 +16,7 @@ from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
 from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
 from shoal.model.defaults import (
     Mode,
+    default_update_config,
     host_ports,
     is_job,
     is_on_host_network,
@@ -30,7 +31,7 @@ from shoal.model.run_options import run_options
 from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
 from shoal.model.spec.network import PREDEFINED_IDS
-from shoal.model.spec.service import ServiceSpec, UpdateConfig
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 from shoal.model.volumes.local_volumes import local_volumes
 
@@ -165,11 +166,6 @@ def with_update_defaults(
             update = one_off
     rollback = spec.rollback_config or default_update_config(order, FailureAction.PAUSE)
     return replace(spec, update_config=update, rollback_config=rollback)
-
-
-def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateConfig:
-    """Return the config that `shoal deploy` stores for a service without one."""
-    return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
 
 
 def _stays_start_first(spec: ServiceSpec, present: Service | None) -> bool:

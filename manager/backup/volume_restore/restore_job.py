@@ -273,9 +273,11 @@ class RestoreJob:
                 self._spared_jobs.add(job.id)
                 await self._warn([jobs.about_spared(job)])
                 continue
-            await self._warn(jobs.about_stop(self._view, job))
+            await self._warn([jobs.about_stop(job)])
             await self._step(f"Stopping {job.spec.name}", has_stopped=True)
             await self._write(partial(self._stopping_run, job.id))
+        lost, steps = jobs.about_lost_runs(self._view, app), self._restore.steps
+        await self._warn(text for text in lost if Why.WARNING(detail=text).text not in steps)
         left = partial(jobs.stopping_runs, self._view, app)
         await await_stops(self._view, left, "Still stopping", self._step)
 

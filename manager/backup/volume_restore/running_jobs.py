@@ -4,17 +4,18 @@ Most of them mount no volume and reach the data through a database, so no hold s
 stopped run is not repeated: the restore may be meant to undo it.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from shlex import join
 
 from manager.apps.rollout.service_stops import has_stopped, stopping
+from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.store_writer import WriteChecks
 from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.roles import is_job_by_name
 from manager.state.view import View, is_stopped
 from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import is_one_off, is_temporary
@@ -44,15 +45,19 @@ def running_jobs(view: View, app: str, begun_by: datetime | None = None) -> list
 
     jobs = (s for s in view.services() if app_of(s.spec.labels) == app and _is_a_job(view, s))
     running = (job for job in jobs if not is_stopped(view, job) and is_running(job))
-    return sorted(running, key=lambda job: job.spec.name)
+    # An initiator of a replica set changes no data, and the restore needs it.
+    others = (job for job in running if not is_initiator(view, job) or may_write(view, job))
+    return sorted(others, key=lambda job: job.spec.name)
 
 
 def _is_a_job(view: View, service: Service) -> bool:
-    """An undecided service counts if it is named like a job, as `migrate` is."""
-    if is_job(service.spec) or is_temporary(service.spec.labels):
-        return is_job(service.spec)
-    kind, _, has_job_name = role(view, service)
-    return kind is Kind.UNDECIDED and has_job_name
+    spec = service.spec
+    return is_job(spec) or (not is_temporary(spec.labels) and is_job_by_name(view, service))
+
+
+def _is_of_job(view: View, task: Task) -> bool:
+    service = view.service(task.service_id)
+    return is_job(task.service_spec) if service is None else _is_a_job(view, service)
 
 
 def stopping_run(view: View, job: Service, now: datetime, ids: IdSource) -> Sequence[Change]:
@@ -68,15 +73,14 @@ def stopping_runs(view: View, app: str) -> list[Task]:
     """Return the tasks of the app's jobs that are to stop, and have not been seen to."""
 
     def is_to_stop(task: Task) -> bool:
-        if (service := view.service(task.service_id)) is None:
-            return is_job(task.service_spec)
-        return _is_a_job(view, service) and (not task.wanted or is_stopped(view, service))
+        service = view.service(task.service_id)
+        return service is None or not task.wanted or is_stopped(view, service)
 
     return [
         task
         for task in view.tasks()
         if app_of(task.service_spec.labels) == app
-        if not has_stopped(view, task) and is_to_stop(task)
+        if not has_stopped(view, task) and is_to_stop(task) and _is_of_job(view, task)
     ]
 
 
@@ -92,42 +96,46 @@ async def planned_stops(
     view: View, app: str, checks: WriteChecks, *, by_deployer: bool
 ) -> list[str]:
     """Return a plan's sentences about the runs that are in progress now."""
-    return [
-        sentence
+    stops = [
+        about_stop(job)
+        if await may_stop(job, checks, by_deployer=by_deployer)
+        else about_spared(job)
         for job in running_jobs(view, app)
-        for sentence in (
-            about_stop(view, job)
-            if await may_stop(job, checks, by_deployer=by_deployer)
-            else [about_spared(job)]
-        )
     ]
+    return [*stops, *about_lost_runs(view, app)]
 
 
-def about_stop(view: View, job: Service) -> Iterator[str]:
+def about_stop(job: Service) -> str:
     """Say that a run is stopped, and how to repeat it."""
     name, app = job.spec.name, app_of(job.spec.labels)
     if is_one_off(job.spec.labels):
-        yield f"the one-off task {name} is stopped and removed"
-    elif is_periodic(job.spec):
-        yield f"the run of cron job {name} is stopped; it runs again at its next scheduled time"
-    else:
-        command = join(("shoal", "app", "start", f"{app}/{short_name(job.spec)}"))
-        yield (
-            f"the running job {name} is stopped, which ends a deploy that waits for it. It"
-            f" stays stopped until `{command}` or a deploy runs it again"
+        return f"the one-off task {name} is stopped and removed"
+    if is_periodic(job.spec):
+        return (
+            f"the run of cron job {name} is stopped; it runs again at its next scheduled time"
         )
-    for task in view.tasks_of_service(job.id):
-        node = view.node(task.node_id) if task.node_id is not None else None
-        if (
-            node is not None
-            and has_started(task)
-            and not task.ended
-            and unreachable(view, task)
-        ):
-            yield (
-                f"{name} may go on running on {node.name}, which does not respond, and reach"
-                " the restored data; it stops when the node returns"
-            )
+    command = join(("shoal", "app", "start", f"{app}/{short_name(job.spec)}"))
+    return (
+        f"the running job {name} is stopped, which ends a deploy that waits for it. It stays"
+        f" stopped until `{command}` or a deploy runs it again"
+    )
+
+
+def about_lost_runs(view: View, app: str) -> list[str]:
+    """Name the runs that no agent can stop, also those that were stopped or replaced before."""
+    lost = {
+        (task.service_spec.name, node.name)
+        for node in view.nodes()
+        for task in view.tasks_of_node(node.id)
+        if app_of(task.service_spec.labels) == app
+        if has_started(task) and not task.ended and unreachable(view, task)
+        if _is_of_job(view, task)
+    }
+    return [
+        f"{job} may go on running on {node}, which does not respond, and reach the restored"
+        " data; it stops when the node returns"
+        for job, node in sorted(lost)
+    ]
 
 
 def about_spared(job: Service) -> str:

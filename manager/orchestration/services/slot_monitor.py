@@ -13,6 +13,7 @@ from manager.state.lifecycle.first_starts import (
     has_no_time_limit,
     may_start_slowly,
 )
+from manager.state.lifecycle.job_runs import has_done_its_work
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
 from manager.state.slot_marks import stays_ended
@@ -98,7 +99,7 @@ class SlotMonitor:
         settled = slot.settled_at
         if is_blamed_on_node(self._view, task):
             return None, False
-        if stays_ended(task):  # the service may turn out to be a job
+        if stays_ended(task) or has_done_its_work(self._view, task):  # it may be a job
             return settled or self._now, False
         if ended_by_itself(task):
             if lacked_dependency(self._view, task):

@@ -46,7 +46,8 @@ Apps have these further rules:
   replace only as many slots at a time as an update does (`turns`).
 * An unhealthy task is stopped, by its agent, only if a successor can start. Otherwise it runs
   on, and the slot stays Steady (`restarts.unhealthy_members`).
-* A job's new task is held until the run before it has ended.
+* A job's new task is held until the run before it has ended. A service that is probably a job
+  is stop-first, unless its user has chosen an order.
 * While an update's new task may be migrating data, the service's other new tasks are held until
   it is ready. The successor of a crashed or lost old task then has the old spec. In all other
   cases a new task has the service's present spec, even if its update is paused.
@@ -87,7 +88,7 @@ from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
 from manager.state.lifecycle.first_starts import awaited_migration
-from manager.state.lifecycle.job_runs import awaited_run
+from manager.state.lifecycle.job_runs import awaited_run, updates_like_job
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
     ended_with_owner,
@@ -205,7 +206,8 @@ def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
         return Order.PREPARE_FIRST if can_keep(view, old) else Order.STOP_FIRST
     if not old.slot or not is_running(view, old) or why_owner_is_gone(view, old):
         return Order.STOP_FIRST
-    if moves_start_first(service.spec) and not has_claimed_anonymous_volume(view, service):
+    overlaps = moves_start_first(service.spec) and not updates_like_job(view, service)
+    if overlaps and not has_claimed_anonymous_volume(view, service):
         return Order.START_FIRST
     if cause is Cause.REBALANCE and is_deployed_app(view, app_of(service.spec.labels)):
         # COMPAT(peer 0.6): A leader before 0.7 would never stop a task that is not outdated.

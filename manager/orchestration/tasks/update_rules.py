@@ -2,6 +2,7 @@
 
 from manager.orchestration.tasks.sidecar_pairs import would_share_ports
 from manager.orchestration.tasks.slots import SlotKey
+from manager.state.lifecycle.job_runs import updates_like_job
 from manager.state.rollout_order import replaces_stateless
 from manager.state.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
@@ -39,11 +40,12 @@ def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the new task is to start while the old one runs, and can.
 
     Not if both tasks would need the same host-mode port (global services), share anonymous
-    volumes, or share ports in one owner's network namespace (sidecars).
+    volumes, or share ports in one owner's network namespace (sidecars). Nor for a
+    service that is probably a job.
     """
     is_start_first = rule_of(service).order is UpdateOrder.START_FIRST
     overlaps = is_start_first or replaces_stateless(view, service, *slot_key)
-    if not overlaps or adopted_volumes(view, service):
+    if not overlaps or adopted_volumes(view, service) or updates_like_job(view, service):
         return False
     if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
         return False

@@ -5,7 +5,8 @@ its host has stopped answering, or the node was removed. Until then it may still
 even on a node that is down: containers outlive Shoal's daemons.
 """
 
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.restart_policy import may_restart
+from manager.state.lifecycle.roles import is_probably_job
 from manager.state.lifecycle.unattended_tasks import app_has_replicated_volume, is_unattended
 from manager.state.serving import is_deployed_app, is_down
 from manager.state.view import View
@@ -14,8 +15,15 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.volume_backups import AppRestore
-from shoal.model.defaults import Mode, has_health_check, is_job, mode_of, replicas_of
-from shoal.model.objects import Node, Task
+from shoal.model.defaults import (
+    Mode,
+    has_default_update_config,
+    has_health_check,
+    is_job,
+    mode_of,
+    replicas_of,
+)
+from shoal.model.objects import Node, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
@@ -58,6 +66,20 @@ def blocking_run(view: View, task: Task) -> Task | None:
     return run if is_blocked else None
 
 
+def updates_like_job(view: View, service: Service) -> bool:
+    """Whether a probable job's tasks never overlap, unless its user has chosen an order."""
+    is_default = has_default_update_config(service.spec)
+    return is_default and _is_single(service.spec) and is_probably_job(view, service)
+
+
+def has_done_its_work(view: View, task: Task) -> bool:
+    """Whether a probable job has exited with 0 for good. That does not fail its update."""
+    service = view.service(task.service_id)
+    if service is None or task.status.state is not TaskState.COMPLETE:
+        return False
+    return updates_like_job(view, service) and not may_restart(view, task, ())
+
+
 def is_being_restored(view: View, app: str) -> bool:
     """Whether a restore has stopped services of the app, so that its cron jobs must wait."""
     restore = view.keyed(AppRestore, app)
@@ -94,7 +116,7 @@ def _may_go_on(view: View, task: Task, successor: Task) -> bool:
 
 
 def _may_be_job(view: View, task: Task) -> bool:
-    """Whether the only task of a young service, such as a seed, shows no sign of a server.
+    """Whether this is the only task of a service that is probably a job, such as a seed.
 
     The guess may be wrong, so any command that replaces or moves the task ends it. So does a
     replicated volume, whose clients must follow it to another node.
@@ -103,15 +125,18 @@ def _may_be_job(view: View, task: Task) -> bool:
     if service is None or node is None or node.spec.availability == Availability.DRAIN:
         return False
     spec = service.spec
-    is_single = mode_of(spec) is Mode.REPLICATED and replicas_of(spec) == 1
     return (
-        is_single
+        _is_single(spec)
         and task.wanted
         and task.spec == spec.task_template
-        and role(view, service).kind is Kind.UNDECIDED
+        and is_probably_job(view, service)
         and not (has_health_check(spec) and task.status.state is TaskState.RUNNING)
         and not app_has_replicated_volume(view, node, app_of(spec.labels))
     )
+
+
+def _is_single(spec: ServiceSpec) -> bool:
+    return mode_of(spec) is Mode.REPLICATED and replicas_of(spec) == 1
 
 
 def _is_of_app(view: View, spec: ServiceSpec) -> bool:

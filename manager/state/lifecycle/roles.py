@@ -12,23 +12,32 @@ from typing import NamedTuple
 
 from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.member_groups import is_certain_member
-from manager.state.view import View
+from manager.state.service_calls import used_services
+from manager.state.view import View, adopted_volumes
 from shoal.model.apps.one_shot import ServiceUptime, is_one_shot, may_run_once
 from shoal.model.apps.scale import spec_digest
 from shoal.model.apps.spec_journal import SpecJournal, Writer, journal_key
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
-from shoal.model.defaults import endpoint_of, is_job, job_schedule, restart_rule
+from shoal.model.defaults import (
+    endpoint_of,
+    has_health_check,
+    is_job,
+    job_schedule,
+    restart_rule,
+)
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import RestartCondition
+from shoal.model.volumes.local_volumes import volume_mounts
 
 SERVER_UPTIME = timedelta(minutes=10)
 """A service is no longer undecided once one of its tasks has run for so long."""
 LONGEST_DEPLOY = timedelta(hours=1)
 """How long an unfinished app version counts as deploying; its client may have gone."""
 _SETUP = re.compile(r"init(db|iate|ializer?)?|setup|create[a-z]*|creator|migrat[a-z]+")
+_SEED = re.compile(r"seed(s|er)?|import")
 
 
 class Kind(Enum):
@@ -82,9 +91,47 @@ def role(view: View, service: Service) -> Role:
     """Return the role that the service's first sign gives it."""
     spec = service.spec
     reason = next(sign for sign, rule in SIGNS.items() if rule.applies(view, service))
-    words = re.findall("[a-z]+", short_name(spec).lower())
     may_be_setup = may_run_once(spec) and not endpoint_of(spec).ports
-    return Role(SIGNS[reason].kind, reason, may_be_setup and any(map(_SETUP.fullmatch, words)))
+    return Role(SIGNS[reason].kind, reason, may_be_setup and _is_named(spec, _SETUP))
+
+
+def is_probably_job(view: View, service: Service) -> bool:
+    """Whether a service that has not exited yet gets one run at a time.
+
+    Being undecided is not enough, since every young worker is.
+    """
+    if is_job_by_name(view, service):
+        return True
+    return (
+        (_never_restarts(service.spec) or _is_named(service.spec, _SEED))
+        and role(view, service).kind is Kind.UNDECIDED
+        and not _may_serve_others(view, service)
+    )
+
+
+def is_job_by_name(view: View, service: Service) -> bool:
+    """Whether a probable job's name is enough to leave it stopped after a restore."""
+    spec = service.spec
+    runs_once = _never_restarts(spec)
+    if not (_is_named(spec, _SETUP) or (runs_once and _is_named(spec, _SEED))):
+        return False
+    kind, reason, _ = role(view, service)
+    return kind is Kind.UNDECIDED or (runs_once and reason is Sign.LONG_RUN)
+
+
+def _is_named(spec: ServiceSpec, word: re.Pattern[str]) -> bool:
+    return any(map(word.fullmatch, re.findall("[a-z]+", short_name(spec).lower())))
+
+
+def _never_restarts(spec: ServiceSpec) -> bool:
+    return restart_rule(spec).condition is RestartCondition.NONE
+
+
+def _may_serve_others(view: View, service: Service) -> bool:
+    spec = service.spec
+    if has_health_check(spec) or volume_mounts(spec) or adopted_volumes(view, service):
+        return True
+    return any(spec.name in used for used in used_services(view, app_of(spec.labels)).values())
 
 
 def is_reachable(spec: ServiceSpec) -> bool:

@@ -576,6 +576,52 @@ async def app_is_restored_during_a_migration_job(owner: Owner) -> None:
 
 
 @history()
+async def app_is_restored_during_a_migration_that_nobody_awaits(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    await owner.deploy({**file, "migrate": replace(MIGRATION, work=90)})
+    await owner.restore("--no-backup")
+    assert len(owner.story.runs_of("migrate")) == 1
+
+
+@history(nodes=2)
+async def app_is_restored_while_a_replaced_run_is_unattended(owner: Owner) -> None:
+    worker = replace(WORKER, node="n1", depends_on={"job": COMPLETED})
+    file = {"db": replace(DATABASE, node="n1"), "job": JOB, "worker": worker}
+    await owner.deploy(file)
+    await owner.back_up()
+    owner.meanwhile(owner.deploy(released(file, "job", work=300, node="n2")))
+    await asyncio.sleep(6)
+    owner.meanwhile(owner.suffer("crashed daemons", "n2", 90))
+    await asyncio.sleep(20)
+    assert (await owner.stop()).exit_code == 0
+    assert (await owner.restore("--no-backup")).says("shop_job may go on running on n2")
+
+
+@history()
+async def running_seed_is_updated(owner: Owner) -> None:
+    await owner.deploy(file := {"seed": replace(JOB, work=60)})
+    await owner.deploy(released(file, "seed", work=2))
+
+
+@history(nodes=2)
+async def node_of_a_running_seed_is_drained(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy({"seed": replace(JOB, work=60)})
+    await owner.activate("n1")
+    await owner.drain("n2")
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_young_worker_without_a_restart_policy(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy({"worker": replace(WORKER, restart="")})
+    await owner.activate("n1")
+    await owner.suffer("crashed daemons", "n2", 20)
+    assert len(owner.story.runs_of("worker")) == 2, "it fails over"
+
+
+@history()
 async def cron_job_fails(owner: Owner) -> None:
     await owner.deploy({"job": replace(JOB, is_cron=True, restart="", flaw=Flaw.CRASHES)})
     await owner.sees(lambda: owner.story.runs)

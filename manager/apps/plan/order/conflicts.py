@@ -5,13 +5,20 @@ from collections.abc import Iterator
 
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.service_specs import can_overlap, default_update_config
+from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.updates.rollback_target import earlier_working_spec
 from manager.state.kept_networks import aliases_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import endpoint_of, host_ports, mounts_in, protocol_of, update_rule
+from shoal.model.defaults import (
+    default_update_config,
+    endpoint_of,
+    host_ports,
+    mounts_in,
+    protocol_of,
+    update_rule,
+)
 from shoal.model.host_paths import is_within
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of

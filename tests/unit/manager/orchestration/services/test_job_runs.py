@@ -35,7 +35,7 @@ SERVICE = ServiceMode(replicated=Replicated(replicas=1))
 
 
 def spec_of(mode: ServiceMode, restart: str = "", **labels: str) -> ServiceSpec:
-    spec = make_spec(name="shop_job", mode=mode)
+    spec = make_spec(name="shop_seed", mode=mode)
     policy = RestartPolicy(condition=restart) if restart else None
     template = replace(spec.task_template, restart_policy=policy)
     return replace(spec, labels={APP_LABEL: "shop", **labels}, task_template=template)
@@ -116,7 +116,7 @@ def test_run_is_not_replaced_until_its_host_is_silent(spec: ServiceSpec) -> None
     cluster.advance(3600)
     assert len(list(cluster.tables.tasks())) == 1
     (problem,) = cluster.problems()
-    assert problem.services == ("shop_job",)
+    assert problem.services == ("shop_seed",)
     assert "Its host responds" in problem.reason
     assert "still in progress there" in problem.reason or "no other run" in problem.reason
     assert "shoal node rm host-n1" in [action.command for action in problem.actions]
@@ -159,11 +159,13 @@ def checked(spec: ServiceSpec) -> ServiceSpec:
     "spec",
     [
         spec_of(SERVICE, "any"),
+        replace(spec_of(SERVICE), name="shop_mailer"),
+        replace(spec_of(SERVICE, "on-failure"), name="shop_mailer"),
         spec_of(ServiceMode(replicated=Replicated(replicas=2))),
         checked(spec_of(SERVICE)),
     ],
 )
-def test_service_with_a_sign_of_a_server_fails_over(spec: ServiceSpec) -> None:
+def test_service_that_is_no_probable_job_fails_over(spec: ServiceSpec) -> None:
     cluster = Cluster(spec)
     cluster.lose_daemons()
     assert "n2" in cluster.nodes_with_runs()
@@ -174,7 +176,7 @@ def test_service_that_may_be_a_job_moves_once_something_decides_that(way_out: st
     cluster = Cluster(spec_of(SERVICE))
     cluster.lose_daemons()
     (problem,) = cluster.problems()
-    assert "shoal app restart shop/job" in [action.command for action in problem.actions]
+    assert "shoal app restart shop/seed" in [action.command for action in problem.actions]
     if way_out == "restart":
         cluster.update()
     elif way_out == "drain":
