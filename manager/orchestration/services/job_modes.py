@@ -82,6 +82,8 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
         yield from fill(make, slot_key, tasks_by_slot.get(slot_key, ()), "wanted by the job")
     for slot_key, tasks in tasks_by_slot.items():
         surplus = tasks if slot_key[0] > size.completions else ()
+        if surplus and _keeps_to_schedule(make) and is_finished(make.view, tasks):
+            continue  # without its tasks, the slot would run again if the job grew back
         if changes := remove(surplus, "its slot is not wanted any more", make.now):
             yield Group(changes, reason="the job was made smaller")
 

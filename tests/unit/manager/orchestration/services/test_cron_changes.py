@@ -91,6 +91,15 @@ def test_deploy_that_widens_a_job_starts_no_task_before_the_next_run(before, aft
     assert attempts(there) == [60, 120, 120]
 
 
+def test_rollback_of_fewer_replicas_repeats_no_part_of_the_last_run() -> None:
+    there = cluster(hourly(replicas(2)))
+    for minute, count in ((70, 1), (80, 2)):
+        until_minute(there, minute)
+        deploy(there, hourly(replicas(count)))
+    until_minute(there, 90)
+    assert attempts(there) == [60, 60]
+
+
 def test_deploy_during_a_run_neither_stops_nor_shortens_it() -> None:
     there = cluster(hourly(replicas(2)))
     during_first_run(there)
