@@ -7,6 +7,7 @@ from manager.api.backend import Backend
 from manager.images.cron_images import pull_for
 from manager.images.hosts import cron_jobs
 from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
@@ -19,14 +20,19 @@ _QUIET_SECONDS = 1.0
 _Send = Callable[[DeployEvent], Awaitable[None]]
 
 
-async def pull_cron_images(backend: Backend, names: Collection[str], send: _Send) -> None:
-    """Pull the images of the cron jobs among the services with these full names."""
+async def pull_cron_images(
+    backend: Backend, names: Collection[str], send: _Send, seconds: float
+) -> None:
+    """Pull the images of the cron jobs among the services with these full names.
+
+    `seconds` is the user's limit for each image, or 0.
+    """
     jobs = (job for job in cron_jobs(backend.operations.memory) if job.spec.name in names)
     for job in {image_of(job.spec): job for job in jobs}.values():
-        await _pull(backend, job, send)
+        await _pull(backend, job, send, seconds)
 
 
-async def _pull(backend: Backend, job: Service, send: _Send) -> None:
+async def _pull(backend: Backend, job: Service, send: _Send, seconds: float) -> None:
     operations, name = backend.operations, short_name(job.spec)
     image, is_shown = image_of(job.spec).partition("@")[0], False
 
@@ -46,8 +52,13 @@ async def _pull(backend: Backend, job: Service, send: _Send) -> None:
 
     warnings = []
     try:
-        async with alongside(show_wait()):
+        async with awake_timeout(seconds or None), alongside(show_wait()):
             await pull_for(operations.memory, backend.agents, operations.sealer, job)
+    except TimeoutError:
+        warnings.append(
+            f"the pull of the image {image} of cron job {name} has not ended within the"
+            " --timeout, and goes on. If it fails, each run tries again"
+        )
     except ClusterError as error:
         warnings.append(
             f"no node has pulled the image {image} of cron job {name}:"

@@ -170,8 +170,8 @@ class AppHandlers:
         """Stream a rollout that may bring new images, and pull those of its cron jobs."""
 
         async def finish(send: "Send", verdict: Verdict) -> None:
-            if verdict.succeeded and rollout.rollout is not None:
-                await pull_cron_images(self._backend, rollout.rollout.services, send)
+            if verdict.succeeded and (record := rollout.rollout) is not None:
+                await pull_cron_images(self._backend, record.services, send, record.timeout)
             await (verify(send, verdict) if verify else send(DeployEvent(verdict=verdict)))
 
         return await roll_out(call, rollout, notices, finish, early)

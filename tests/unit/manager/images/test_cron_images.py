@@ -48,7 +48,7 @@ def agents_in(directory: Path) -> Agents:
     return Agents(directory, {name: {} for name in NODES})
 
 
-async def deploy(view: Memory, agents: Agents) -> list[DeployEvent]:
+async def deploy(view: Memory, agents: Agents, seconds: float = 0) -> list[DeployEvent]:
     events: list[DeployEvent] = []
 
     async def send(event: DeployEvent) -> None:
@@ -56,7 +56,7 @@ async def deploy(view: Memory, agents: Agents) -> list[DeployEvent]:
 
     operations = SimpleNamespace(memory=view, sealer=SEALER)
     backend = SimpleNamespace(operations=operations, agents=agents)
-    await pull_cron_images(backend, ["shop_report"], send)
+    await pull_cron_images(backend, ["shop_report"], send, seconds)
     return events
 
 
@@ -92,6 +92,13 @@ async def test_deploy_warns_if_no_node_gets_the_image(tmp_path, constraints, rea
         "warning: no node has pulled the image registry.test/report:1"
     )
     assert reason in event.notice
+
+
+async def test_deploy_waits_for_the_pull_only_until_its_timeout():
+    silent = SimpleNamespace(connect=lambda _: asyncio.Event().wait())
+    async with asyncio.timeout(2):
+        (event,) = await deploy(cluster(), silent, 0.05)
+    assert "has not ended within the --timeout" in event.notice
 
 
 async def test_leader_pulls_once_for_each_node_and_gives_up_after_a_few_attempts(tmp_path):
