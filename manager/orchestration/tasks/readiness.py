@@ -24,9 +24,9 @@ from manager.state.serving import is_up
 from manager.state.slot_marks import was_given_up
 from manager.state.start_failures import is_blamed_on_node
 from manager.state.view import View, is_stopped
-from shoal.model.defaults import Mode, is_job, job_schedule, job_size, mode_of
+from shoal.model.defaults import Mode, is_job, job_schedule, job_size, mode_of, restart_rule
 from shoal.model.objects import Service, Task
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.states import RestartCondition, TaskState, UpdateState
 from shoal.model.stored_causes import HEALTH_FAILURES, Why, parse_cause
 
 PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
@@ -180,7 +180,9 @@ def update_state(service: Service) -> UpdateState | None:
 def trouble_of(task: Task) -> str:
     """Describe why a task has exited or is not running yet."""
     if task.status.state is TaskState.COMPLETE:
-        return 'exited with status 0, but must keep running unless it has restart: "no"'
+        is_restarted = restart_rule(task.service_spec).condition is RestartCondition.ANY
+        advice = ', but must keep running unless it has restart: "no"' if is_restarted else ""
+        return f"exited with status 0{advice}"
     if was_given_up(task) and not ended_by_itself(task):
         return "its deploy failed before it could start"
     cause = parse_cause(task.status.err)

@@ -174,3 +174,21 @@ async def test_deployer_replaces_a_broker_without_running_a_privileged_job(clust
         assert (await cluster.deploy(shop("broker:2", topics=privileged))).succeeded
     assert "only an admin may run it" in cluster.notices
     assert runs(cluster, "topics") == [1]
+
+
+@simulated
+async def test_old_seed_is_not_repeated_if_a_deploy_replaces_it_while_it_runs(cluster):
+    await cluster.deploy(project(seed={"image": "long", "restart": "no"}))
+    assert (await cluster.deploy(project(seed={"image": "once", "restart": "no"}))).succeeded
+    await asyncio.sleep(60)
+    assert sorted(task_states(cluster, "seed")) == [TaskState.COMPLETE, TaskState.SHUTDOWN]
+
+
+@simulated
+async def test_release_of_a_worker_that_exits_with_0_is_rolled_back(cluster):
+    await cluster.deploy(project(worker={"image": "long", "restart": "no"}))
+    await asyncio.sleep(700)
+    [failure] = (
+        await cluster.deploy(project(worker={"image": "once", "restart": "no"}))
+    ).failures
+    assert (failure.rolled_back, failure.message) == (True, "exited with status 0")
