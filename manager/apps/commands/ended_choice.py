@@ -5,8 +5,8 @@ from collections.abc import Collection, Iterable
 from msgspec import Struct, field
 
 from manager.apps.plan.reruns import NeedsAdmin
+from manager.apps.services.new_data import new_data
 from manager.orchestration.tasks.readiness import Readiness, readiness_of
-from manager.state.lifecycle.new_data import new_data
 from manager.state.lifecycle.role_table import (
     Occasion,
     command_for,

@@ -8,11 +8,11 @@ from manager.apps.desired_state.app_state import AppState
 from manager.apps.intents.kinds import Restore, Scale
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
+from manager.apps.services.new_data import NewData, new_data, unused_data
 from manager.apps.services.service_specs import as_one_off, named
 from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.dependencies import all_dependencies
-from manager.state.lifecycle.new_data import NewData, new_data, unused_data
 from manager.state.lifecycle.role_table import (
     Occasion,
     Ruling,

@@ -7,7 +7,7 @@ and its owner is told.
 
 from manager.state.lifecycle.restart_policy import ended_by_itself, restart_rule_of
 from manager.state.lifecycle.role_table import command_for
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.roles import Kind, is_probably_job, role
 from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.model.apps.versions import app_of, short_name
@@ -21,7 +21,7 @@ def tasks_to_give_up(view: View, service: Service) -> list[Task]:
     The retries of a restart policy that the user wrote go on.
     """
     if role(view, service).kind is not Kind.JOB:
-        return []
+        return _unstarted_run(view, service) if is_probably_job(view, service) else []
     iteration = service.job_status.iteration if service.job_status else None
     tasks = [t for t in view.tasks_of_service(service.id) if t.job_iteration == iteration]
     failed = [t for t in tasks if ended_by_itself(t) and t.status.state is TaskState.FAILED]
@@ -30,6 +30,14 @@ def tasks_to_give_up(view: View, service: Service) -> list[Task]:
     return [
         t for t in tasks if t.wanted and (t.status.state < TaskState.STARTING or t in failed)
     ]
+
+
+def _unstarted_run(view: View, service: Service) -> list[Task]:
+    """The guess may be wrong, so a probable job is given up only if it has not run at all."""
+    tasks = view.tasks_of_service(service.id)
+    own = [task for task in tasks if task.wanted or task.spec == service.spec.task_template]
+    has_begun = any(task.status.state >= TaskState.STARTING for task in own)
+    return [] if has_begun else [task for task in own if task.wanted]
 
 
 def repeat_notice(view: View, service: Service) -> str:

@@ -105,3 +105,15 @@ async def test_interrupted_job_does_not_start_if_its_dependency_fails(shop):
     shop.start_fault = lambda task: CRASH if task.service_spec.name == "shop_db" else None
     assert not (await shop.deploy(document, timeout=60)).succeeded
     assert task_states(shop, "migrate") == [TaskState.SHUTDOWN]
+
+
+@upgraded
+async def test_probable_job_without_a_node_is_given_up_and_a_worker_is_not(shop):
+    document = project(seed={"image": "once", "restart": "no"}, worker="worker")
+    await set_availability(shop, Availability.PAUSE)
+    assert not (await shop.deploy(document)).succeeded
+    await set_availability(shop, Availability.ACTIVE)
+    await asyncio.sleep(60)
+    assert states(shop) == {"seed": "failing", "worker": "running"}
+    assert (await shop.deploy(document)).succeeded
+    assert task_states(shop, "seed") == [TaskState.COMPLETE]

@@ -6,6 +6,7 @@ import pytest
 
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Delete
 from shoal.model.states import TaskState
 from tests.unit.manager.api.manager_api import HOSTNAMES
 from tests.unit.manager.apps.app_cluster import after
@@ -117,6 +118,27 @@ def test_deploy_only_names_a_migration_that_also_has_old_data(migration):
         assert runs(apps) == 1
         assert "although some data of db is new" in apps.cluster.notices
         assert ADVICE in apps.cluster.notices
+
+    run()
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_volume_of_a_lost_node_is_new_only_once_it_is_abandoned(is_abandoned, is_removed):
+    @simulated
+    async def run(apps):
+        await apps.deploy(document := shop())
+        for node in HOSTNAMES:
+            await apps.disks.report(node)
+        await apps.set_up(home := apps.home("shop_db"), is_up=False)
+        if is_removed:
+            await apps.manager.write(Delete(apps.memory.node(home)))
+        if is_abandoned:
+            labels = {"shoal.volumes.abandon": HOSTNAMES[home]}
+            document["services"]["db"]["deploy"] = {"labels": labels}
+        plan = await apps.cluster.plan(document)
+        actions = {change.name.removeprefix("shop_"): change.action for change in plan.values()}
+        assert actions["migrate"] == ("update" if is_abandoned else "keep")
 
     run()
 

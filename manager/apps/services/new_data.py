@@ -1,13 +1,15 @@
 """Finds the services that are about to start on empty volumes. Pure.
 
-A volume counts as new only if every node reports that it has none of that name. Nothing tells
-that about host paths, file servers and volume plugins, so their data never counts as new.
+A volume counts as new only if every node that the service has not abandoned reports that it has
+none of that name. Nothing tells that about host paths, file servers and volume plugins, so
+their data never counts as new.
 """
 
 from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.state.lifecycle.service_data import has_data
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.first_starts import FirstStarts
@@ -15,6 +17,7 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import mounts_in
 from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
 from shoal.model.nodes.plugins import is_volume_plugin
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
@@ -22,7 +25,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import Storage, data_mounts
 from shoal.model.volumes.local_volumes import is_named_by_node
-from shoal.model.volumes.locations import NodeVolumes
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 _NAMED = 5
 
@@ -74,10 +77,21 @@ def _is_new(view: View, service: Service, storage: Storage) -> bool:
     name = storage.source
     if storage.type != "volume" or is_named_by_node(name) or _has_driver(service.spec, name):
         return False
-    if view.keyed(ReplicatedVolume, name) is not None or _is_mounted(view, service, name):
+    restore = view.keyed(AppRestore, app_of(service.spec.labels))
+    if view.keyed(ReplicatedVolume, name) is not None or (restore and not restore.has_ended):
         return False
-    reports = (view.keyed(NodeVolumes, node.id) for node in view.nodes())
-    return all(known is not None and known.report.lacks(name) for known in reports)
+    if _awaits_removed_node(view, service.spec, name):
+        return False  # only a restore or the node's return lets it start
+    nodes = (n for n in view.nodes() if not is_abandoned(view, service.spec, n.id, n.hostname))
+    return all(_lacks(view, service, node.id, name) for node in nodes)
+
+
+def _awaits_removed_node(view: View, spec: ServiceSpec, name: str) -> bool:
+    return any(
+        not is_abandoned(view, spec, claim.node_id, claim.hostname)
+        for claim in view.all_keyed(VolumeClaim, spec.name)
+        if claim.volume == name and view.node(claim.node_id) is None
+    )
 
 
 def _has_driver(spec: ServiceSpec, name: str) -> bool:
@@ -87,11 +101,13 @@ def _has_driver(spec: ServiceSpec, name: str) -> bool:
     return any(d is not None and (is_volume_plugin(d.name) or d.options) for d in drivers)
 
 
-def _is_mounted(view: View, service: Service, name: str) -> bool:
-    """Whether a task has the volume, which its node may not have reported yet."""
-    return any(
+def _lacks(view: View, service: Service, node: NodeID, name: str) -> bool:
+    """A running task has the volume even if its node has not reported that yet."""
+    known = view.keyed(NodeVolumes, node)
+    is_mounted = any(
         mount.source == name
         for task in view.tasks_of_service(service.id)
-        if task.status.state >= TaskState.STARTING and not task.ended
+        if task.node_id == node and task.status.state >= TaskState.STARTING and not task.ended
         for mount in mounts_in(task.service_spec)
     )
+    return known is not None and known.report.lacks(name) and not is_mounted
