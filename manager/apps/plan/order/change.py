@@ -103,13 +103,16 @@ class AppChange:
         return list(filter(OutdatedTasks(self.view, service).includes, self.running(step)))
 
     @cached_property
-    def old_clients(self) -> dict[str, frozenset[str]]:
-        """The services whose old version is in use and goes, each with its networks."""
+    def old_clients(self) -> dict[str, set[frozenset[str]]]:
+        """The services whose old version is in use and goes, with the networks of each spec.
+
+        During an unfinished update, the old tasks have other networks than their service.
+        """
         return {
-            name: self.networks_of(self.view, step.before.spec).union(
-                *(self.networks_of(self.view, task.service_spec) for task in tasks),
-                kept_aliases(self.view, step.before),
-            )
+            name: {
+                self.networks_of(self.view, spec).union(kept_aliases(self.view, step.before))
+                for spec in (step.before.spec, *(task.service_spec for task in tasks))
+            }
             for name, step in self.steps.items()
             if step.before is not None
             if (tasks := self.old_tasks(step)) or (step.replaces_tasks and self.is_in_use(step))

@@ -149,7 +149,7 @@ class Drops:
         for other, own in change.old_clients.items():
             before = change.steps[other].before
             is_sidecar = before is not None and name in owner_names(before.spec)
-            if other != name and (is_sidecar or not networks.isdisjoint(own)):
+            if other != name and (is_sidecar or not all(map(networks.isdisjoint, own))):
                 clients.add(other)
         return clients
 
@@ -196,15 +196,16 @@ class Drops:
         if not change.is_in_use(step):
             return
         present, wanted = change.present_aliases(step), aliases_of(step.spec)
-        losing = {
-            other: networks
-            for other, networks in change.old_clients.items()
+        losing = [
+            (other, networks)
+            for other, own in change.old_clients.items()
             if other != name and other not in step.order.providers
+            for networks in own
             if names_on(name, present, networks) - names_on(name, wanted, networks)
             if change.steps[other].action is not Action.REMOVE or self.orders[other].serves_on
-        }
+        ]
         for network in dropped:
-            if clients := [other for other in losing if network in losing[other]]:
+            if clients := sorted({other for other, networks in losing if network in networks}):
                 yield network, clients
 
     def _can_keep(self, step: ServiceStep, identity: str) -> bool:

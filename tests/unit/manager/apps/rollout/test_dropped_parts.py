@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from manager.dispatcher.assignments.network_assignments import NetworkAssignments
+from shoal.model.api.apps.canaries import CanaryOptions
 from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.plan.test_downtime import filling_a_node
 from tests.unit.manager.apps.rollout.test_change_order import (
@@ -116,3 +117,19 @@ def test_name_leads_to_the_successor_before_the_dropped_service_goes(removes):
         assert not leaving()
 
     run()
+
+
+@with_canaries
+async def test_network_stays_for_an_old_task_whose_service_has_joined_the_new_one(cluster):
+    def moved(image):
+        web = frontend(image=image, networks=["default", "back"])
+        return app(web=web, api={"image": "api", "networks": ["back"]})
+
+    shop = cluster.shop
+    visitors = await visited(shop, app(web=frontend(), api="api"))
+    first = shop.start(shop.deploy(moved("hung"), canary=CanaryOptions(skip=True)))
+    await asyncio.sleep(20)
+    assert (await shop.deploy(moved("slow"), canary=CanaryOptions(skip=True))).succeeded
+    await first
+    assert not visitors.failures
+    visitors.assert_nothing_is_left()
