@@ -40,7 +40,7 @@ def cp(files: int) -> dict[str, Any]:
         with tempfile.TemporaryDirectory() as directory:
             return _measure(cluster, Path(directory), files)
     finally:
-        cluster.sandbox("down")
+        cluster.sandbox("down", seconds=1800)  # some disks delete only 400 files a second
 
 
 def _measure(cluster: Cluster, work: Path, files: int) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from agent.cluster.join_and_leave import JoinRequest
 from shoal.model.api.routes import docker_routes, git_routes, shoal_routes
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.table import ROUTES
+from shoal.model.backups.backup_path import BackupPath
 from shoal.model.spec.cluster import InitRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
@@ -166,6 +167,7 @@ CONTAINER: dict[str, Any] = {
 
 _VERSION = {"version": "1"}
 _DOCUMENT = Example(body={"Document": {}})
+_BACKUP_PATH = BackupPath.__struct_fields__
 _SOURCE = Example(body={"Text": "a"})
 _EVENTS = Example(given={"until": "1"}, skip=("until",))
 _VOLUME = Example(given={"name": "nosuch"}, query=("name",))
@@ -211,6 +213,12 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.APP_RUN: Example(body={"Service": "web", "Command": ["id"], "Detach": True}),
     # With a node that exists, the response would not end.
     shoal_routes.APP_COPY: Example(body={"Service": "web", "Node": "nosuch"}),
+    shoal_routes.APP_BACKUP_FILES: Example(
+        given={"volume": "a"}, query=(*_BACKUP_PATH, "offset")
+    ),
+    shoal_routes.APP_BACKUP_ARCHIVE: Example(
+        given={"volume": "a"}, query=(*_BACKUP_PATH, "raw")
+    ),
     shoal_routes.APP_PREVIEW: _SOURCE,
     shoal_routes.APP_NEW_PREVIEW: Example(body={"Text": "services: {a: {build: .}}"}),
     shoal_routes.DOMAIN_CHANGE: Example(body={"Remove": ["b.test"]}),
