@@ -1,5 +1,6 @@
 """Updates that need each other's room stop their old tasks together, or not at all."""
 
+import random
 from collections.abc import Callable
 from itertools import permutations
 from typing import Any
@@ -300,3 +301,40 @@ def test_two_replicated_volumes_do_not_move_for_the_same_room() -> None:
     cluster.run()
     running = (cluster.running(cluster.tables.service_named(name).id) for name in "ab")
     assert sorted(task.node_id for (task,) in running) == ["n1", "n2"]
+
+
+def fit_together(layout: list[tuple[str, int, int, int]]) -> bool:
+    """Each entry is a service's node, memory, port and number of GPUs."""
+    taken = [(node, port) for node, _, port, _ in layout if port]
+    return len(taken) == len(set(taken)) and all(
+        sum(entry[1] for entry in layout if entry[0] == node) <= 8
+        and sum(entry[3] for entry in layout if entry[0] == node) <= 2
+        for node, *_ in layout
+    )
+
+
+@pytest.mark.seeds(20, full=500, fresh=500)
+def test_random_updates_keep_a_task_each_and_all_succeed_if_they_fit(seed: int) -> None:
+    rng = random.Random(seed)
+    choices = (("n1", "n2", "n3"), (0, 2, 3, 4, 6), (0, 0, 80, 81, 82), (0, 0, 0, 1, 2))
+
+    def services(layout, **more: Any) -> dict[str, Needs]:
+        return {
+            f"s{number}": on(node)
+            | {"reserve": make_resources(0, size * GIB, {"gpu": count} if count else {})}
+            | ports(*[port] * bool(port))
+            | more
+            for number, (node, size, port, count) in enumerate(layout)
+        }
+
+    layouts = ([tuple(map(rng.choice, choices)) for _ in range(5)] for _ in range(10_000))
+    before = next(filter(fit_together, layouts))
+    after = next(filter(fit_together, layouts) if seed % 2 else layouts)
+    cluster = Services(3, **services(before))
+    cluster.write(**services(after, **NEW_IMAGE))
+    for _ in range(12):
+        cluster.decide()
+        cluster.obey(lambda task: rng.random() < 0.5)
+    cluster.run()
+    assert all(map(cluster.runs, cluster.old))
+    assert cluster.updated() == set(cluster.old) or not fit_together(after)
