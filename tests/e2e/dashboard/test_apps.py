@@ -2,6 +2,8 @@
 
 import json
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -122,6 +124,35 @@ def test_restart_of_a_service_reaches_its_dependents(
     dashboard.go("/services/linked_box")
     act(dashboard, "Restart")
     assert shoal(cluster, "exec", "linked/client", "hostname") != before
+
+
+@pytest.mark.release
+def test_restart_during_an_import_asks_first_and_leaves_a_problem(
+    cluster: Cluster, dashboard: Dashboard, tmp_path: Path
+) -> None:
+    program = """[sh, -c, "[ -e /data/half ] && touch /tmp/up; touch /data/half; sleep 3600"]
+    healthcheck: {test: test -e /tmp/up, interval: 1s, retries: 1}"""
+    (tmp_path / "compose.yaml").write_text(KEEPER.replace('[sleep, "3600"]', program))
+    tasks = partial(cluster.docker, "m1", "service", "ps", "--no-trunc", "importer_box")
+    deploy = ThreadPoolExecutor().submit(
+        shoal, cluster, "deploy", "-p", "importer", f"--project-directory={tmp_path}"
+    )
+    try:
+        eventually(lambda: "importer_box" in cluster.docker("m1", "service", "ls"), bool, 60)
+        before = eventually(tasks, lambda text: "migrating" in text, 60).splitlines()[1]
+        dashboard.go("/stacks/importer")
+        dashboard.press("Restart")
+        dashboard.page.once("dialog", lambda asked: asked.dismiss())
+        dashboard.dialog.get_by_role("button", name="Restart").click()
+        expect(dashboard.dialog).to_contain_text("Nothing was changed")
+        assert [row.split()[0] for row in tasks().splitlines()[1:]] == before.split()[:1]
+        dashboard.page.once("dialog", lambda asked: asked.accept())
+        dashboard.submit(SLOW_MS)
+        deploy.result(60)
+        dashboard.go("/")
+        expect(dashboard.main).to_contain_text("first start of importer_box was interrupted")
+    finally:
+        shoal(cluster, "app", "rm", "importer", "--volumes", "--yes")
 
 
 @pytest.mark.release
