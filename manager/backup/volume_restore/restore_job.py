@@ -69,6 +69,7 @@ class RestoreJob:
         self._restore = restore
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
         self._spared_jobs: set[ServiceID] = set()
+        self._lost_runs: set[str] = set()
         self._empty: list[RestoredVolume] = []
         self._staged_files: dict[RestoredVolume, StagedFiles] = {}
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
@@ -276,8 +277,9 @@ class RestoreJob:
             await self._warn([jobs.about_stop(job)])
             await self._step(f"Stopping {job.spec.name}", has_stopped=True)
             await self._write(partial(self._stopping_run, job.id))
-        lost, steps = jobs.about_lost_runs(self._view, app), self._restore.steps
-        await self._warn(text for text in lost if Why.WARNING(detail=text).text not in steps)
+        lost = set(jobs.about_lost_runs(self._view, app))
+        await self._warn(sorted(lost - self._lost_runs))
+        self._lost_runs |= lost
         left = partial(jobs.stopping_runs, self._view, app)
         await await_stops(self._view, left, "Still stopping", self._step)
 
