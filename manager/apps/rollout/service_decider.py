@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
-from manager.apps.rollout.order.old_service import has_replaced_old_service, may_go_back
+from manager.apps.rollout.old_service import has_replaced_old_service, may_go_back
 from manager.apps.rollout.reporting.failures import failed_state, is_job_given_up
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm

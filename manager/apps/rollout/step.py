@@ -16,9 +16,9 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.member_turns import MemberTurns
+from manager.apps.rollout.old_service import awaits_old_service
 from manager.apps.rollout.order.backend_waits import awaits_backend
 from manager.apps.rollout.order.network_release import NetworkRelease, watch_restart
-from manager.apps.rollout.order.old_service import awaits_old_service
 from manager.apps.rollout.order.removals import Removals
 from manager.apps.rollout.order.takers import Takers
 from manager.apps.rollout.service_decider import ServiceDecider, Situation

@@ -21,10 +21,10 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.lifecycle.role_table import Occasion, other_data_notice, ruling
+from manager.state.lifecycle.service_calls import used_services
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.member_groups import is_certain_member
-from manager.state.service_calls import used_services
 from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited

@@ -12,8 +12,8 @@ from manager.state.lifecycle.dependencies import all_dependencies, stored_depend
 from manager.state.lifecycle.expected_ports import is_ready_at_start
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
+from manager.state.lifecycle.service_calls import needs
 from manager.state.lifecycle.service_data import has_data
-from manager.state.service_calls import needs
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes

@@ -7,8 +7,8 @@ addresses. So it answers only the tasks that it knew when it lost its session.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from manager.state.lifecycle.service_calls import needs
 from manager.state.lifecycle.unattended_tasks import is_backend
-from manager.state.service_calls import needs
 from manager.state.view import View
 from shoal.model.defaults import is_job
 from shoal.model.ids import NetworkID

@@ -11,8 +11,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.lifecycle.service_calls import used_services
 from manager.state.member_groups import is_certain_member
-from manager.state.service_calls import used_services
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.one_shot import ServiceUptime, is_one_shot, may_run_once
 from shoal.model.apps.scale import spec_digest

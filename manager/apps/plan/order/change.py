@@ -13,8 +13,8 @@ from manager.apps.services.spec_entries import container_of
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
 from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.lifecycle.service_calls import Callees
 from manager.state.replicas import is_asleep
-from manager.state.service_calls import Callees
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.store.tables import Tables

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.order.drops import Dropped, Need, Needed, kind_of, need_of
 from manager.apps.plan.steps import Action
-from manager.apps.rollout.order.old_service import may_go_back
+from manager.apps.rollout.old_service import may_go_back
 from manager.apps.rollout.order.takers import Takers
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
