@@ -8,6 +8,8 @@ from manager.apps.plan.order.drops import Need, Needed
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
 from manager.apps.verdict.verdict import new_watch
+from manager.apps.verdict.waits import QUIET, wait_for_stop
+from manager.orchestration.tasks.slots import stopping
 from manager.state.kept_networks import aliases_of, described, is_kept_in_vain, kept_aliases
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.versions import short_name
@@ -66,11 +68,27 @@ class NetworkRelease:
                 self._report_kept(service)
                 return True
             if need is Need.UNTIL_REPLACED:
+                self._explain_wait(own)
                 return False
         if (refusal := own.refusal_of(Effect.RELEASE_NETWORKS)) is not None:
             self._warn(f"service {own.name} keeps its earlier networks and aliases: {refusal}")
             return True
         return own.write(Effect.RELEASE_NETWORKS)
+
+    def _explain_wait(self, own: ServiceDecider) -> None:
+        """Once all services are done, no progress line shows the clients' old tasks."""
+        view, services = self._view, self._services
+        if not all(service.is_done for service in services.values()):
+            return
+        for client in map(services.__getitem__, self._need().clients):
+            tasks = view.tasks_of_service(client.service.id) if client.service else ()
+            late = [
+                t for t in tasks if stopping(t) and self._at.alarm.expired(t.updated_at, QUIET)
+            ]
+            if (wait := wait_for_stop(view, late)).reason:
+                kept = f"service {own.name} keeps its earlier networks for the old tasks of"
+                self._at.notices.extend(filter(None, [wait.advice]))
+                self._at.notices.append(f"{kept} {client.name}: {wait.reason}")
 
     def _report_kept(self, service: Service) -> None:
         if kept := kept_aliases(self._view, service):
