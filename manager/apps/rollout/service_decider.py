@@ -28,6 +28,7 @@ from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unr
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rollback_target import has_working_spec
+from manager.state.lifecycle.first_starts import has_migrating_canary
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
@@ -239,7 +240,8 @@ class ServiceDecider:
             return False
         needed = (others[wait.service] for wait in self._planned.depends_on if wait.required)
         failed = next((other for other in needed if other.failure is not None), None)
-        if failed and self.holds and self.phase is not Phase.WAITING:
+        has_preview = self.holds and self.phase is not Phase.WAITING
+        if failed and has_preview and not has_migrating_canary(self._view, self.step.spec.name):
             self.skip(f"it depends on {failed.name}")  # a promotion would not update it
         elif self.awaits_canary and self._stored is not None:
             standing = standing_of(self._view, self._stored, self.step, self._canary_obstacle)
