@@ -28,9 +28,10 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Group, Update
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Conflict
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
 
 _NAMED = 5
 _LOOK_SECONDS = KEEP_ALIVE_SECONDS / 4
@@ -52,6 +53,7 @@ class Stop:
         self._clock = clock
         self._app = app
         self._timeout = timeout
+        self._earlier_rollout = self._memory.keyed(AppRollout, app)
         self._services = named_services(self._memory, app, names)
         self._waiting = dict(self._services)
         self._deadlines: dict[str, float] = {}
@@ -142,11 +144,20 @@ class Stop:
     def _decide(self, chosen: Service) -> tuple[Group, bool]:
         if (service := self._memory.service(chosen.id)) is None:
             return Group(()), False
+        self._check_not_superseded(service)
         kept = self._keeping_stopped(service)
         if is_stopped(self._memory, service) and not kept:
             return Group(()), False
         changes = (*stopping(self._memory, service, self._clock.now()), *kept)
         return Group(changes, "stopped"), True
+
+    def _check_not_superseded(self, service: Service) -> None:
+        """A deploy or rollback that has begun after this request takes over."""
+        rollout, earlier = self._memory.keyed(AppRollout, self._app), self._earlier_rollout
+        if rollout is None or (earlier is not None and earlier.uid == rollout.uid):
+            return
+        if rollout.starts and rollout.is_running and service.spec.name in rollout.services:
+            raise Conflict(f"the later deploy of version {rollout.app_version} has taken over")
 
     def _release_networks(self) -> tuple[Group, None]:
         """End what an interrupted rollout has kept for old tasks that have now ended."""
