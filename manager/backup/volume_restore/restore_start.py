@@ -98,7 +98,8 @@ class RestoreStart:
         self._tools = tools
         self._view = view = tools.memory
         self._restore = restore
-        self._show = show
+        self._add_step = show
+        self._shown_at = tools.clock.now()
         self._add_warnings = warn
         self._shown = set(restore.steps)
         check, dumped = check_of(view, restore), dumped_services(view, restore.volumes)
@@ -216,6 +217,7 @@ class RestoreStart:
         states, now = self._shell.states, self._tools.clock.now()
         await self._warn(*states.notices)
         watched = self._in_phase(Phase.WATCHING)
+        is_quiet = now >= self._shown_at + _QUIET_START
         for name in watched:
             service, detail = self._service(name), states.services[name].detail[:MAX_MESSAGE]
             if service and (
@@ -223,7 +225,7 @@ class RestoreStart:
             ):
                 await self._warn(missing)
                 self._explained.add(name)
-            if name not in self._explained and now >= self._watched_since[name] + _QUIET_START:
+            if name not in self._explained and is_quiet:
                 self._explained.add(name)
                 await self._show(f"Waiting for {name}: {detail}")
         is_in_vain = bool(watched) and all(map(self._waits_in_vain, watched))
@@ -364,6 +366,10 @@ class RestoreStart:
             return [Update(change(check))] if check is not None else []
 
         await self._tools.commit.write_decided("restore", decide)
+
+    async def _show(self, step: str) -> None:
+        self._shown_at = self._tools.clock.now()
+        await self._add_step(step)
 
     async def _warn(self, *warnings: str) -> None:
         for text in warnings:
