@@ -362,6 +362,14 @@ async def sidecar_is_dropped_while_its_owner_waits_for_it(owner: Owner) -> None:
     owner.world.must_rest = True
 
 
+@history()
+async def deploy_comes_while_a_client_joins_its_backends_new_network(owner: Owner) -> None:
+    await owner.deploy(file := changed(SHOP, "web", start=15))
+    owner.meanwhile(owner.deploy(file := moved_to_network(file, "api", "back"), "--no-canary"))
+    await asyncio.sleep(8)
+    await owner.deploy({**file, "worker": WORKER})
+
+
 # -- rule 3
 
 
@@ -514,6 +522,14 @@ async def node_is_drained_during_a_migration_in_another_mode(owner: Owner) -> No
     await asyncio.sleep(30)
     await owner.activate("n2")
     await asyncio.sleep(10)
+
+
+@history()
+async def dependency_of_a_migrating_preview_fails(owner: Owner) -> None:
+    file = changed(_with_migrating_server(), "db", has_check=False)
+    await owner.deploy(file := changed(file, "web", depends_on={"db": STARTED}))
+    file = released(released(file, "web", work=25), "db", flaw=Flaw.CRASHES)
+    await owner.deploy(file, "--preview")
 
 
 # -- rule 4
@@ -678,6 +694,24 @@ async def deploy_while_the_databases_node_has_no_power(owner: Owner) -> None:
     owner.meanwhile(owner.suffer("power cut", "n2", 8))
     await asyncio.sleep(3)
     await owner.deploy(released(file, "web"), "--no-canary")
+
+
+@history()
+async def deploy_takes_over_from_a_stop(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SHOP, "api", "db", DATABASE))
+    owner.meanwhile(owner.stop())
+    await asyncio.sleep(0.1)
+    await owner.deploy(released(file, "api"))
+
+
+@history(nodes=2)
+async def old_client_is_on_a_silent_node_when_its_backend_has_moved(owner: Owner) -> None:
+    await owner.deploy(file := changed(changed(SHOP, "web", node="n2"), "api", node="n1"))
+    file = changed(moved_to_network(file, "api", "back"), "web", node="n1")
+    deploy = owner.meanwhile(owner.deploy(file, "--no-canary"))
+    await asyncio.sleep(2)
+    await owner.suffer("crashed daemons", "n2", 30)
+    assert (await deploy).says("keeps its earlier networks", "node n2")
 
 
 @history()

@@ -52,7 +52,8 @@ class Owner:
     ) -> None:
         self.world, self.rng = world, rng
         programs, visits = world.programs, world.visitors.visits
-        self.story = Story(len(world.hosts), programs.runs, programs.volumes, visits)
+        size = len(world.hosts), len(world.manager_nodes)
+        self.story = Story(*size, programs.runs, programs.volumes, visits)
         self.file: File = {}
         self.background: list[asyncio.Task[object]] = []
         self._group = group
@@ -124,10 +125,13 @@ class Owner:
         """Schedule backups of all volumes, which takes the first ones at once."""
         async with self._terminal("backup", afterwards=0) as terminal:
             await terminal.ask("POST", "/shoal/v1/backup/schedule", _SCHEDULE)
-            status = await terminal.ask("PUT", "/shoal/v1/backup/volumes", {})
-            while any(volume["IsBusy"] for volume in status["Volumes"]):
-                await asyncio.sleep(1)
-                status = await terminal.ask("GET", f"{APP_PATH}/backups/status")
+            await terminal.ask("PUT", "/shoal/v1/backup/volumes", {})
+            await until(
+                lambda: terminal.ask("GET", f"{APP_PATH}/backups/status"),
+                lambda status: not any(volume["IsBusy"] for volume in status["Volumes"]),
+                seconds=None,
+                pause=1,
+            )
         return terminal.command
 
     async def restore(self, *flags: str) -> Command:

@@ -122,6 +122,7 @@ class Story:
     """The records of one history, each list in the order of time."""
 
     nodes: int
+    managers: int
     runs: list[Run]
     volumes: list[Volume]
     visits: list[Visit]
@@ -170,7 +171,15 @@ class Story:
 
     def faults_in(self, since: float, until: float) -> list[Fault]:
         """Return the faults that may have an effect in a period."""
-        return [f for f in self.faults if f.began <= until and since <= f.ended + RECOVERY]
+        return [f for f in self.faults if f.began <= until and since <= self._recovered(f)]
+
+    def _recovered(self, fault: Fault) -> float:
+        """Nothing recovers while a cluster's only manager is away."""
+        end = fault.ended + RECOVERY
+        for other in self.faults if self.managers == 1 else ():
+            if other.kind == NEW_LEADER and fault.began < other.began < end:
+                end += other.ended - other.began
+        return end
 
     def has_broken_node(self, since: float, until: float) -> bool:
         """A new leader excuses nothing: it continues what the old one began."""
@@ -194,10 +203,12 @@ class Story:
         return is_whole and last is command and not any(c.says("^Retrying") for c in earlier)
 
     def meets_restore(self, command: Command) -> bool:
-        """Whether a command is refused because an earlier restore is at work on the data."""
+        """Whether a command is refused, or loses its job, while a restore is at work."""
         running = self.changes(command.began, command.ended)
-        is_restoring = any(c.verb == "restore" and c is not command for c in running)
-        return is_restoring and command.says("restore", "--cancel|let it finish")
+        restores = [c for c in running if c.verb == "restore" and c is not command]
+        if any(restore.says("running job", "ends a deploy") for restore in restores):
+            return command.says("was stopped meanwhile")
+        return bool(restores) and command.says("restore", "--cancel|let it finish")
 
     # -- programs and visitors
 

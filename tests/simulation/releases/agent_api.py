@@ -147,7 +147,7 @@ class AgentApis(OutsideServices):
             return await self._probe(self._traefiks[node], **query)
         for container in self._hosts[node].containers.containers.values():
             if url.path == LISTENING_PORTS.path(id=container.state.container_id or "-"):
-                return 200, sorted(self._programs.ports(container))
+                return 200, sorted(self._programs.ports(container, only_own="own" in query))
         answer = await self._volumes.answer(node, method, url.path, query, body)
         return answer or (404, {"message": "simulated agents have no images, logs or files"})
 

@@ -42,7 +42,7 @@ _ENDS = {
     ContainerEvent.POWER_LOST: End.POWER_CUT,
 }
 _ERRORS = {Flaw.ERRORS: 500, Flaw.MAINTENANCE: 503}
-_JOB_PATIENCE = 30
+_JOB_PATIENCE = 45
 """How many seconds a migration waits for its database."""
 
 
@@ -130,11 +130,11 @@ class Programs:
         self.runs.append(run)
         self._say(run, "starts")
 
-    def ports(self, container: FakeContainer) -> list[int]:
+    def ports(self, container: FakeContainer, *, only_own: bool = False) -> list[int]:
         """Return the ports on which programs listen in a container's network namespace."""
         own = self._processes.get(container.task.id)
         beside = self._beside(own.network) if own else ()
-        return [process.run.port for process in beside if process.run.port]
+        return [p.run.port for p in beside if p.run.port and (p is own or not only_own)]
 
     def run_of(self, container: FakeContainer) -> Run:
         return self._processes[container.task.id].run

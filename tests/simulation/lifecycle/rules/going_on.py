@@ -15,6 +15,8 @@ _NOTHING_TO_DO = {
     "restore": "has no backup|nothing to restore|is on a down or removed node",
 }
 """The refusals that do not depend on what is in progress."""
+_NEEDS_REMOVED_NODE = "node was removed|placement constraints"
+"""Only a deploy can give up the data on a removed node, or a constraint to it."""
 
 
 def check(story: Story) -> Iterator[Failure]:
@@ -38,6 +40,8 @@ def _may_fail(story: Story, command: Command) -> bool:
         return True  # a restore does not repeat its first requests while no manager leads
     if command.verb not in _NOTHING_TO_DO:
         return False
+    if story.removed_nodes(command.began) and command.says(_NEEDS_REMOVED_NODE):
+        return True
     may_meet_mistake = command.lines and not all(map(is_sound, story.files(command.began)))
     needs_schema = any(s.schema for file in story.files(command.began) for s in file.values())
     may_meet_mistake = may_meet_mistake or (needs_schema and command.verb == "restore")

@@ -31,7 +31,7 @@ def _at_once(story: Story, jobs: list[Run]) -> Iterator[Failure]:
             if not any(fault.kind in SILENT_HOSTS for fault in faults):
                 kind = "job-doubled-by-lost-daemons" if faults else "job-runs-twice-at-once"
                 recent = story.changes(second.began - AFTERWARDS, second.began)
-                is_replaced = any(command.verb in RELEASES for command in recent)
+                is_replaced = any(command.verb in (*RELEASES, "restart") for command in recent)
                 if is_replaced and first.ended < second.began + AFTERWARDS:
                     if not _is_known_as_job(story, first.service, second.began):
                         continue  # it is updated start-first, as a server must be

@@ -158,8 +158,9 @@ def _program_is_at_fault(outage: Outage) -> bool:
     """Shoal cannot know of a mistake in a program that listens, before it gets requests."""
     culprit = outage.reply.missed or outage.reply.caller
     flaws = (Flaw.ERRORS, Flaw.MAINTENANCE, Flaw.NO_NETWORK, Flaw.WRONG_PORT)
-    is_cut_off = outage.story.ever(
-        outage.lost, outage.began, lambda s: s.flaw is Flaw.NO_NETWORK
+    is_cut_off = any(
+        outage.story.ever(name, outage.began, lambda s: s.flaw is Flaw.NO_NETWORK)
+        for name in (outage.lost, outage.reply.name)
     )
     return (culprit is not None and culprit.program.flaw in flaws) or is_cut_off
 
