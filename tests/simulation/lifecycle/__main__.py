@@ -65,7 +65,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         "python -m tests.simulation.lifecycle", description=__doc__
     )
-    parser.add_argument("history", nargs="*", help="a seed, or a function of histories.py")
+    parser.add_argument(
+        "history", nargs="*", help="a seed, or a function in the folder scripted"
+    )
     parser.add_argument("--store", action="store_true", help="also tell the store's changes")
     parser.add_argument("--minutes", type=float, help="search for so long")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="the first")

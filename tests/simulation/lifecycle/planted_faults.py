@@ -12,7 +12,6 @@ from manager.dispatcher.assignments import builder, task_rules
 from manager.orchestration.services import rolling_update
 from manager.orchestration.slots import transitions
 from shoal.common.deploy_checks import answers
-from tests.simulation.lifecycle.histories import SITE, WIKI, Script
 from tests.simulation.lifecycle.owner import Owner
 from tests.simulation.lifecycle.project import (
     COMPLETED,
@@ -22,6 +21,7 @@ from tests.simulation.lifecycle.project import (
     changed,
     released,
 )
+from tests.simulation.lifecycle.scripted.setting import SITE, WIKI, Script
 from tests.simulation.releases.seen import Flaw
 
 

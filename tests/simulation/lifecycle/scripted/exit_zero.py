@@ -1,0 +1,125 @@
+"""Histories for rule 1: exit 0 means that the app works."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from tests.simulation.lifecycle.owner import Owner
+from tests.simulation.lifecycle.project import (
+    API,
+    COMPLETED,
+    DATABASE,
+    MIGRATION,
+    STARTED,
+    behind_proxy,
+    changed,
+    released,
+    renamed,
+    with_backend,
+    with_sidecar,
+)
+from tests.simulation.lifecycle.scripted.setting import SHOP, SITE, history
+from tests.simulation.lifecycle.story import NEW_LEADER
+from tests.simulation.releases.seen import Flaw
+
+
+@history()
+async def release_with_a_volume_answers_500(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", volume="uploads"))
+    await owner.deploy(released(file, "web", flaw=Flaw.ERRORS))
+
+
+@history()
+async def network_of_the_backend_is_forgotten(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(released(SHOP, "api", flaw=Flaw.NO_NETWORK))
+
+
+@history()
+async def rename_leaves_an_orphan(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(released(renamed(SITE, "web", "site"), "site"))
+
+
+@history(nodes=2)
+async def deploy_while_shoal_is_stopped_on_the_databases_node(owner: Owner) -> None:
+    site = changed(SITE, "web", node="n1")
+    await owner.deploy(file := with_backend(site, "web", "db", replace(DATABASE, node="n2")))
+    fault = owner.meanwhile(owner.suffer("stopped daemons", "n2", 50))
+    await asyncio.sleep(20)
+    await owner.deploy(released(file, "web"), "--no-canary")
+    await fault
+
+
+@history()
+async def owner_of_a_sidecar_gets_a_second_replica(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    await owner.deploy(changed(file, "web", replicas=2))
+
+
+@history()
+async def release_adds_a_sidecar(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(with_sidecar(released(SITE, "web"), "web"))
+
+
+@history()
+async def client_exits_until_its_updated_database_listens(owner: Owner) -> None:
+    client = {"api": replace(API, has_check=False, is_impatient=True, start=2)}
+    await owner.deploy(
+        file := with_backend(client, "api", "db", replace(DATABASE, has_check=False))
+    )
+    await owner.deploy(released(released(file, "db", start=12), "api"))
+
+
+@history()
+async def stopped_client_is_updated_and_exits_until_its_database_listens(owner: Owner) -> None:
+    database = replace(DATABASE, has_check=False, start=12)
+    site = changed(SITE, "web", is_impatient=True)
+    await owner.deploy(file := with_backend(site, "web", "db", database))
+    await owner.stop()
+    await owner.deploy(released(file, "web"))
+
+
+@history()
+async def app_is_stopped_and_started(owner: Owner) -> None:
+    await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
+    await owner.stop()
+    await owner.start()
+
+
+@history(nodes=3, managers=3)
+async def database_is_restored_under_a_new_leader(owner: Owner) -> None:
+    await owner.deploy(with_backend(SHOP, "api", "db", DATABASE))
+    await owner.back_up()
+    await owner.set_variable("api", 1)
+    restore = owner.meanwhile(owner.restore())
+    await asyncio.sleep(3)
+    await owner.suffer(NEW_LEADER, "", 3)
+    await restore
+
+
+@history()
+async def restore_brings_a_schema_that_is_too_old(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    file = released(file, "web", schema=1, depends_on={"db": STARTED, "migrate": COMPLETED})
+    await owner.deploy({**file, "migrate": MIGRATION}, "--no-canary")
+    await owner.restore("--no-backup")
+
+
+@history(nodes=2)
+async def databases_node_is_removed_and_its_backup_restored(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(with_backend(SITE, "web", "db", DATABASE))
+    await owner.activate("n1")
+    await owner.back_up()
+    await owner.remove_node("n2")
+    await owner.restore("--lost")
+
+
+@history()
+async def url_that_a_failed_move_has_kept_answers_500(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.CRASHES))
+    await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.ERRORS))

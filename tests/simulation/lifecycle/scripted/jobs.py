@@ -1,0 +1,151 @@
+"""Histories for rule 4: a job runs as often as its owner expects."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from tests.simulation.lifecycle.owner import Owner
+from tests.simulation.lifecycle.project import (
+    COMPLETED,
+    DATABASE,
+    JOB,
+    MIGRATION,
+    STARTED,
+    WORKER,
+    released,
+    with_backend,
+)
+from tests.simulation.lifecycle.scripted.setting import SITE, history
+from tests.simulation.releases.seen import Flaw
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_job(owner: Owner) -> None:
+    await owner.pause("n1")
+    file = {
+        "job": replace(JOB, work=60),
+        "worker": replace(WORKER, depends_on={"job": COMPLETED}),
+    }
+    owner.meanwhile(owner.deploy(file))
+    await owner.sees(lambda: owner.story.runs)
+    await owner.activate("n1")
+    await owner.suffer("crashed daemons", "n2", 40)
+
+
+@history()
+async def deploy_supersedes_a_running_job(owner: Owner) -> None:
+    worker = replace(WORKER, depends_on={"job": COMPLETED})
+    owner.meanwhile(owner.deploy(file := {"job": replace(JOB, work=60), "worker": worker}))
+    await asyncio.sleep(5)
+    await owner.deploy(released(file, "job", work=1))
+
+
+@history(nodes=2)
+async def job_is_deployed_again_while_its_daemons_are_down(owner: Owner) -> None:
+    await owner.pause("n1")
+    worker = replace(WORKER, depends_on={"job": COMPLETED})
+    owner.meanwhile(owner.deploy(file := {"job": replace(JOB, work=90), "worker": worker}))
+    await owner.sees(lambda: owner.story.runs)
+    await owner.activate("n1")
+    owner.meanwhile(owner.suffer("crashed daemons", "n2", 40))
+    await asyncio.sleep(20)
+    await owner.deploy(released(file, "job", work=1))
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_seed_without_a_restart_policy(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(file := {"seed": replace(JOB, restart="", work=60)})
+    await owner.activate("n1")
+    fault = owner.meanwhile(owner.suffer("crashed daemons", "n2", 45))
+    await asyncio.sleep(20)
+    await owner.deploy({**file, "worker": WORKER})
+    await owner.status()
+    await fault
+
+
+@history()
+async def app_is_restored_during_a_migration_job(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    file = released(file, "web", depends_on={"db": STARTED, "migrate": COMPLETED})
+    owner.meanwhile(owner.deploy({**file, "migrate": replace(MIGRATION, work=90)}))
+    await owner.sees_work_by("migrate", release=1)
+    await owner.restore("--no-backup")
+    await owner.status()
+
+
+@history()
+async def app_is_restored_during_a_migration_that_nobody_awaits(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    await owner.deploy({**file, "migrate": replace(MIGRATION, work=90)})
+    await owner.restore("--no-backup")
+    assert len(owner.story.runs_of("migrate")) == 1
+
+
+@history(nodes=2)
+async def app_is_restored_while_a_replaced_run_is_unattended(owner: Owner) -> None:
+    worker = replace(WORKER, node="n1", depends_on={"job": COMPLETED})
+    file = {"db": replace(DATABASE, node="n1"), "job": JOB, "worker": worker}
+    await owner.deploy(file)
+    await owner.back_up()
+    owner.meanwhile(owner.deploy(released(file, "job", work=300, node="n2")))
+    await asyncio.sleep(6)
+    owner.meanwhile(owner.suffer("crashed daemons", "n2", 90))
+    await asyncio.sleep(20)
+    assert (await owner.stop()).exit_code == 0
+    assert (await owner.restore("--no-backup")).says("shop_job may go on running on n2")
+
+
+@history()
+async def running_seed_is_updated(owner: Owner) -> None:
+    await owner.deploy(file := {"seed": replace(JOB, work=60)})
+    await owner.deploy(released(file, "seed", work=2))
+
+
+@history(nodes=2)
+async def node_of_a_running_seed_is_drained(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy({"seed": replace(JOB, work=60)})
+    await owner.activate("n1")
+    await owner.drain("n2")
+
+
+@history(nodes=2)
+async def daemons_crash_under_a_young_worker_without_a_restart_policy(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy({"worker": replace(WORKER, restart="")})
+    await owner.activate("n1")
+    await owner.suffer("crashed daemons", "n2", 20)
+    assert len(owner.story.runs_of("worker")) == 2, "it fails over"
+
+
+@history()
+async def cron_job_fails(owner: Owner) -> None:
+    await owner.deploy({"job": replace(JOB, is_cron=True, restart="", flaw=Flaw.CRASHES)})
+    await owner.sees(lambda: owner.story.runs)
+    await asyncio.sleep(25)
+
+
+@history()
+async def database_is_emptied(owner: Owner) -> None:
+    worker = replace(WORKER, depends_on={"migrate": COMPLETED})
+    await owner.deploy(file := {"db": DATABASE, "migrate": MIGRATION, "worker": worker})
+    await owner.stop()
+    await owner.remove_volumes()
+    await owner.deploy(file)
+
+
+@history()
+async def one_of_three_workers_exits_with_0(owner: Owner) -> None:
+    await owner.deploy({"worker": replace(WORKER, replicas=3, restart="", recycles=8)})
+    await asyncio.sleep(5)
+    await owner.scale("worker", 4)
+
+
+@history()
+async def seed_without_a_restart_policy_fails(owner: Owner) -> None:
+    seed = replace(JOB, restart="", flaw=Flaw.CRASHES, depends_on={"db": STARTED})
+    await owner.deploy({"db": DATABASE, "seed": seed})
+    await asyncio.sleep(10)

@@ -1,0 +1,238 @@
+"""Histories for rule 2: new before old."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from tests.simulation.lifecycle.owner import Owner
+from tests.simulation.lifecycle.project import (
+    API,
+    DATABASE,
+    STARTED,
+    WORKER,
+    behind_proxy,
+    changed,
+    moved_to_network,
+    released,
+    renamed,
+    with_alias,
+    with_backend,
+    with_sidecar,
+    without,
+)
+from tests.simulation.lifecycle.rules.new_before_old import REPAIR
+from tests.simulation.lifecycle.scripted.setting import SHOP, SITE, history
+from tests.simulation.releases.seen import Flaw
+
+
+@history()
+async def service_is_renamed_and_rolled_back(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(renamed(SITE, "web", "site"), "--remove-orphans")
+    await owner.rollback()
+
+
+@history()
+async def renamed_service_crashes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = released(renamed(SITE, "web", "site"), "site", flaw=Flaw.CRASHES)
+    await owner.deploy(file, "--remove-orphans")
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def domain_moves_to_a_proxy(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(SITE, "web", "edge", start=4))
+
+
+@history()
+async def domain_moves_to_a_proxy_and_its_old_service_is_updated(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(behind_proxy(released(SITE, "web", start=3), "web", "edge", start=4))
+
+
+@history()
+async def sidecar_is_updated_and_dropped(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    await owner.deploy(file := released(file, "side", start=2))
+    await owner.deploy(without(file, "side"), "--remove-orphans")
+
+
+@history()
+async def owner_of_a_sidecar_is_renamed(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SHOP, "api"))
+    await owner.deploy(renamed(file, "api", "backend"), "--remove-orphans")
+
+
+@history()
+async def owner_of_a_sidecar_changes_its_port_and_drops_a_backend(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SHOP, "web"))
+    await owner.deploy(released(without(file, "api"), "web", port=8080), "--remove-orphans")
+
+
+@history()
+async def backend_moves_to_another_network(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(moved_to_network(SHOP, "api", "back"))
+
+
+@history()
+async def backend_moves_and_frontend_crashes(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(
+        released(moved_to_network(SHOP, "api", "back"), "web", flaw=Flaw.CRASHES)
+    )
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def alias_is_renamed_under_a_preview(owner: Owner) -> None:
+    await owner.deploy(file := with_alias(SHOP, "api", "old"))
+    await owner.deploy(with_alias(file, "api", "new"), "--preview")
+    await owner.promote()
+
+
+@history()
+async def canary_fails_like_the_old_version(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    await owner.deploy(released(released(SHOP, "api", flaw=Flaw.ERRORS), "web"))
+
+
+@history()
+async def backend_without_a_health_check_is_updated(owner: Owner) -> None:
+    api = replace(API, has_check=False, start=3)
+    await owner.deploy(file := with_backend(SITE, "web", "api", api))
+    await owner.deploy(changed(file, "api", variable=1))
+
+
+@history()
+async def backend_without_a_health_check_gets_a_sidecar(owner: Owner) -> None:
+    api = replace(API, has_check=False, start=3)
+    await owner.deploy(file := with_backend(SITE, "web", "api", api))
+    await owner.deploy(with_sidecar(file, "api"))
+
+
+@history()
+async def port_behind_a_published_one_changes(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", domain="", published=8000, has_check=True))
+    await owner.deploy(released(file, "web", port=8080))
+
+
+@history()
+async def service_becomes_global(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(changed(SITE, "web", replicas=0), dry_run=True)
+
+
+@history()
+async def service_becomes_global_and_crashes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy(released(SITE, "web", replicas=0, flaw=Flaw.CRASHES))
+    await asyncio.sleep(REPAIR)
+
+
+@history()
+async def service_with_a_volume_and_a_published_port_is_updated(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", volume="uploads", published=8000))
+    await owner.deploy(released(file, "web"), dry_run=True)
+
+
+@history(nodes=2)
+async def node_with_both_replicas_is_drained(owner: Owner) -> None:
+    await owner.pause("n1")
+    await owner.deploy(changed(SITE, "web", replicas=2, order="stop-first", start=3))
+    await owner.activate("n1")
+    await owner.drain("n2")
+    await asyncio.sleep(5)
+
+
+@history()
+async def two_updates_need_the_same_room(owner: Owner) -> None:
+    mailer = replace(WORKER, image="mailer", memory=3)
+    await owner.deploy(file := {"worker": replace(WORKER, memory=3), "mailer": mailer})
+    await owner.deploy(changed(changed(file, "worker", memory=5), "mailer", memory=5))
+
+
+@history()
+async def health_check_fails_on_a_paused_node(owner: Owner) -> None:
+    await owner.deploy({"api": replace(API, sickens=25)})
+    await owner.pause("n1")
+    await asyncio.sleep(25)
+
+
+@history()
+async def new_backend_is_still_starting_when_the_next_deploy_comes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = with_backend(SITE, "web", "api", replace(API, start=8))
+    owner.meanwhile(owner.deploy(file := changed(file, "web", depends_on={"api": STARTED})))
+    await asyncio.sleep(2)
+    await owner.deploy(released(file, "web"), "--no-canary")
+
+
+@history()
+async def backend_is_dropped_while_it_keeps_its_old_network(owner: Owner) -> None:
+    await owner.deploy(SHOP)
+    owner.meanwhile(owner.deploy(file := moved_to_network(SHOP, "api", "back")))
+    await asyncio.sleep(4)
+    await owner.deploy(without(file, "api"), "--remove-orphans")
+
+
+@history()
+async def deploy_comes_while_a_database_with_a_kept_alias_restarts(owner: Owner) -> None:
+    file = with_backend(SITE, "web", "db", replace(DATABASE, start=3))
+    await owner.deploy(file := with_alias(file, "db", "old"))
+    await owner.deploy(file := with_alias(file, "db", "new"), "--preview")
+    owner.meanwhile(owner.deploy(file := released(file, "db")))
+    await asyncio.sleep(2)
+    await owner.deploy(released(file, "web", start=12), "--no-canary")
+
+
+@history()
+async def rollback_gives_the_domain_to_a_stopped_orphan(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.stop()
+    await owner.deploy(renamed(SITE, "web", "site"))
+    await owner.rollback()
+
+
+@history(nodes=2)
+async def global_backend_without_a_health_check_gets_another_node(owner: Owner) -> None:
+    api = replace(API, has_check=False, replicas=0, start=3)
+    await owner.deploy(with_backend(changed(SITE, "web", node="n1"), "web", "api", api))
+    await owner.drain("n2")
+    await owner.activate("n2")
+
+
+@history()
+async def two_updates_count_on_the_same_room(owner: Owner) -> None:
+    worker = replace(WORKER, memory=4, order="stop-first")
+    await owner.deploy(file := {"worker": worker, "mailer": replace(worker, image="mailer")})
+    await owner.deploy(changed(changed(file, "worker", memory=6), "mailer", memory=6))
+
+
+@history(nodes=2)
+async def two_services_swap_their_full_nodes(owner: Owner) -> None:
+    worker = replace(WORKER, memory=6, order="stop-first", node="n1")
+    mailer = replace(worker, image="mailer", node="n2")
+    await owner.deploy(file := {"worker": worker, "mailer": mailer})
+    swap = await owner.deploy(changed(changed(file, "worker", node="n2"), "mailer", node="n1"))
+    assert swap.exit_code == 0, swap.result
+
+
+@history(nodes=2)
+async def sidecar_is_dropped_while_its_owner_waits_for_it(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SITE, "web"))
+    file = released(released(file, "side", start=20), "web", port=8080)
+    owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(8)
+    await owner.deploy(without(file, "side"), "--remove-orphans", "--no-canary")
+    owner.world.must_rest = True
+
+
+@history()
+async def deploy_comes_while_a_client_joins_its_backends_new_network(owner: Owner) -> None:
+    await owner.deploy(file := changed(SHOP, "web", start=15))
+    owner.meanwhile(owner.deploy(file := moved_to_network(file, "api", "back"), "--no-canary"))
+    await asyncio.sleep(8)
+    await owner.deploy({**file, "worker": WORKER})
