@@ -38,7 +38,11 @@ asks the restart policy. When the running task of a slot stops:
 
 So a task whose successor finds no node or image runs on, unless the table says "at once". At
 the end of a shutdown, and when a node or volume no longer suits a task, other deciders call
-`stop`.
+`stop`. A successor that needs a lost node's local volumes waits for that node.
+
+Whether a failed update is paused or rolled back is the updater's decision, by `failure_action`.
+A rollback is an update to the old spec. A stop-first slot whose update is paused has no old
+task left, so it keeps restarting the new release.
 
 Apps have these further rules:
 
@@ -48,9 +52,10 @@ Apps have these further rules:
   on, and the slot stays Steady (`restarts.unhealthy_members`).
 * A job's new task is held until the run before it has ended. A service that is probably a job
   is stop-first, unless its user has chosen an order.
-* While an update's new task may be migrating data, the service's other new tasks are held until
-  it is ready. The successor of a crashed or lost old task then has the old spec. In all other
-  cases a new task has the service's present spec, even if its update is paused.
+* An update's new task may be migrating data until it is ready, if it has a new image and any
+  service of its app has data (`first_starts`). Meanwhile the service's other new tasks are
+  held, and the successor of a crashed or lost old task has the old spec. In all other cases a
+  new task has the service's present spec, even if its update is paused.
 """
 
 from collections.abc import Iterable, Sequence
