@@ -4,8 +4,9 @@ import argparse
 
 from shoal.cli.apps import accept_data, lifecycle, ps, remove
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.backup import app_backups, app_restore, file_list, restore_tests
+from shoal.cli.backup import app_backups, app_restore, restore_tests
 from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.cp import backup_listing
 from shoal.cli.subcommands import add_subcommands
 
 _MODULES = (
@@ -13,7 +14,7 @@ _MODULES = (
     lifecycle,
     remove,
     app_backups,
-    file_list,
+    backup_listing,
     app_restore,
     restore_tests,
     accept_data,
