@@ -9,7 +9,6 @@ from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.state.lifecycle.unattended_tasks import is_unattended
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_unhealthy
-from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.one_shot import ServiceUptime
@@ -179,11 +178,11 @@ def _may_write(task: Task) -> bool:
 
 
 @on_change_of(Task)
-def _prepared_first(event: Event, view: View) -> Iterable[str]:
-    """Wake a service for each status of a task that is prepared first."""
+def _held_task(event: Event, view: View) -> Iterable[str]:
+    """Wake a service for each status of a held task, which may await its node or its images."""
     del view
     task = event.object
-    if isinstance(task, Task) and is_prepared_first(task):
+    if isinstance(task, Task) and task.desired_state is TaskState.READY:
         return service_of(task)
     return ()
 
@@ -232,7 +231,7 @@ def _refused_task(event: Event, view: View) -> Iterable[str]:
 
 replicas = tasks_or_their_node | _refused_task
 """A replica that finds no node ends its turn."""
-held_tasks = replicas | _held_neighbours | _prepared_first
+held_tasks = replicas | _held_neighbours | _held_task
 timetable = tasks_or_their_node | _refused_task | _take_over | _restore
 updated_service = tasks_or_any_node | _refused_task | _freed_room
 

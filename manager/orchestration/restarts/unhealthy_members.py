@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from manager.orchestration.nodes.node_health import cluster_grace_period
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.global_nodes import takes_tasks_now
+from manager.orchestration.tasks.readiness import waiting_of
 from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of
 from manager.state.capabilities import has_capability
 from manager.state.keyed_changes import put
@@ -101,25 +102,26 @@ def why_kept(view: View, task: Task, now: datetime, has_other_node: HasOtherNode
 
 
 def _why_update_is_stuck(view: View, task: Task) -> str:
-    """An outdated task's successor has the present spec, which may be unable to start."""
+    """An outdated task's successor has the present spec, which may be unable to start.
+
+    Until the update has reached the task's slot, the tries in the other slots tell, except
+    those that only wait for their own nodes.
+    """
     service = view.service(task.service_id)
     if service is None or not OutdatedTasks(view, service).includes(task):
         return ""
-    tries = [
-        other
-        for other in view.tasks_of_service(service.id)
-        if other.spec_version == service.spec_version
-        and slot_key_of(other) == slot_key_of(task)
-    ]
+    tasks = view.tasks_of_service(service.id)
+    current = [other for other in tasks if other.spec_version == service.spec_version]
+    if not (tries := [other for other in current if slot_key_of(other) == slot_key_of(task)]):
+        excused = waiting_of(view, service).tasks
+        tries = [other for other in current if other not in excused]
+    if any(t.wanted and TaskState.READY <= t.status.state <= TaskState.RUNNING for t in tries):
+        return ""
     newest = max(tries, key=creation_order, default=None)
     if newest is not None and newest.wanted and is_blocked(newest):
         return "the new version's task finds no node"
     # While a pull is repeated, the newest task has not failed yet.
-    has_failed = any(map(start_error, tries)) and not any(
-        other.wanted and TaskState.READY <= other.status.state <= TaskState.RUNNING
-        for other in tries
-    )
-    return "the new version's task cannot start" if has_failed else ""
+    return "the new version's task cannot start" if any(map(start_error, tries)) else ""
 
 
 def _judged(

@@ -234,6 +234,7 @@ class _Step:
         self._rule = rule_of(self._service)
         self._is_at_once = parse_cause(self._status.message).kind is Why.AT_ONCE
         self._now = make.now
+        self._turns = Turns(make)
         self._monitor = SlotMonitor(make.view, self._rule, outdated, make.now)
         has_worked = partial(has_working_tasks, make.view, make.service)
         self._waiting = waiting_of(make.view, make.service, has_worked)
@@ -284,6 +285,7 @@ class _Step:
             if task.slot and task.spec_version == self._service.spec_version
             if task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
             if task.id not in known and why_it_must_leave(view, task) is None
+            if self._turns.admit(task)
         )
 
     def _beyond_limit(self) -> tuple[UpdatedSlot, ...]:
@@ -324,8 +326,7 @@ class _Step:
             for slot in watched
             if slot.settled_at is None or self._now < slot.settled_at + self._rule.delay
         }
-        turns = Turns(self._make)
-        busy = len(retries) + len(counted) + self._drained_slots(turns, counted)
+        busy = len(retries) + len(counted) + self._drained_slots(counted)
         room = (
             len(self._outdated_slots)
             if self._is_at_once or not self._rule.parallelism
@@ -347,7 +348,8 @@ class _Step:
             slots += (
                 UpdatedSlot(task=t.id, begun_at=self._now) for t in retries if not t.ended
             )
-        in_turn = turns.apply and bool(self._waiting.tasks)
+        has_paused_node = any(n.spec.availability == Availability.PAUSE for n in view.nodes())
+        in_turn = self._turns.apply and (has_paused_node or bool(self._waiting.tasks))
         groups = [
             update_slot(self._make, tasks, at_once=self._is_at_once, in_turn=in_turn)
             for _, tasks in ranked[: max(room, 0)]
@@ -356,9 +358,9 @@ class _Step:
         slots += (UpdatedSlot(task=task, begun_at=self._now) for task in created)
         return tuple(slots), groups
 
-    def _drained_slots(self, turns: Turns, counted: Container[TaskID]) -> int:
+    def _drained_slots(self, counted: Container[TaskID]) -> int:
         """Count the slots that a drain is moving, and that the update will not replace."""
-        view = self._make.view
+        view, turns = self._make.view, self._turns
         drained = {n.id for n in view.nodes() if n.spec.availability == Availability.DRAIN}
         if not (drained and self._outdated_slots and turns.apply):
             return 0

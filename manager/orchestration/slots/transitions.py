@@ -50,6 +50,7 @@ Apps have these further rules:
   replace only as many slots at a time as an update does (`turns`).
 * An unhealthy task is stopped, by its agent, only if a successor can start. Otherwise it runs
   on, and the slot stays Steady (`restarts.unhealthy_members`).
+* After repeated failed pulls the restart delay grows, unless the user has set it.
 * A job's new task is held until the run before it has ended. A service that is probably a job
   is stop-first, unless its user has chosen an order.
 * An update's new task may be migrating data until it is ready, if it has a new image and any
@@ -308,8 +309,8 @@ def update_slot(
 ) -> Group:
     """Begin a slot's update. The last change creates the new task.
 
-    `in_turn`: other slots have left the update to wait for a node. This one may do so too, and
-    then they must not all start when that node returns.
+    `in_turn`: the slot may leave the update to wait for a node. Such slots must not all start
+    when that node returns, so the new task is held.
     """
     view, key = make.view, slot_key_of(tasks[0])
     wanted = [task for task in tasks if task.wanted]
@@ -342,7 +343,7 @@ def may_release(make: TaskMaker, new: Task, turns: Turns) -> bool:
     """Whether `new` could start once its old task has stopped. If so, it takes its turn."""
     if awaited_migration(make.view, new) is not None:
         return False
-    return make.has_passed(end_of_delay(new, make.now)) and turns.take(new)
+    return make.has_passed(end_of_delay(new, make.now)) and turns.admit(new)
 
 
 def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
@@ -431,7 +432,9 @@ def _restart_delay(make: TaskMaker, slot: Slot, ended: Task) -> timedelta | None
     is_way_back = start_error(ended) and is_restoring(view, service)
     if not (is_way_back or may_restart(view, ended, slot.tasks)):
         return None
-    delay = max(restart_rule(ended.service_spec).delay, _pull_backoff(slot, ended))
+    delay = restart_rule(ended.service_spec).delay
+    if is_deployed_app(view, app_of(service.spec.labels)):
+        delay = max(delay, _pull_backoff(slot, ended))
     return max(delay, backoff(view, service, make.now))
 
 
@@ -474,11 +477,12 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     old = max(leaving, key=lambda task: (is_running(view, task), creation_order(task)))
     cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
     order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
+    delay = _AT_ONCE if order is Order.STOP_FIRST else _delay_of_move(make, slot, old)
     # A shutdown has little time, so it takes turns only where they prevent downtime.
     takes_turns = cause is Cause.DRAIN or (
         cause is Cause.SHUTDOWN and order is Order.STOP_FIRST
     )
-    if takes_turns and _awaits_turn_to_leave(make, old, turns):
+    if takes_turns and delay is not None and _awaits_turn_to_leave(make, old, turns):
         return Group(_give_up_ended(make, slot), why)
     ended = _due_ends(make, slot)
     stopped = [t for t in (*slot.living, *ended) if t is not old or order is Order.STOP_FIRST]
@@ -486,17 +490,24 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     if order is Order.STOP_FIRST:
         if old.slot:
             changes += (successor(make.after(old), make.task_to_wait_for(old), order, reason),)
-        return Group(changes, why)
-    # After a failed successor the restart policy applies, or they would follow without a pause.
+    elif delay is not None:
+        changes += (successor(make, old, order, reason, delay),)
+    return Group(changes, why)
+
+
+def _delay_of_move(make: TaskMaker, slot: Slot, old: Task) -> timedelta | None:
+    """Return how long the successor of a task that runs on waits; None if it gets none now.
+
+    After a failed successor the restart policy applies, or they would follow without a pause.
+    """
+    if len(_due_ends(make, slot)) < len(slot.ended):
+        return None
     failed = [
         task
         for task in slot.tasks
         if task.replaces == old.id and ended_by_itself(task) and not make.is_outdated(task)
     ]
-    delay = _restart_delay(make, slot, failed[-1]) if failed else _AT_ONCE
-    if delay is not None and len(ended) == len(slot.ended):
-        changes += (successor(make, old, order, reason, delay),)
-    return Group(changes, why)
+    return _restart_delay(make, slot, failed[-1]) if failed else _AT_ONCE
 
 
 def _awaits_turn_to_leave(make: TaskMaker, task: Task, turns: Turns) -> bool:

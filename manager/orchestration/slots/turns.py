@@ -18,6 +18,7 @@ from manager.orchestration.slots.states import (
     Slot,
     Starting,
     Steady,
+    is_running,
     slot_of,
 )
 from manager.orchestration.tasks.clock_skew import last_change_of
@@ -64,6 +65,13 @@ class Turns:
             return False
         self._taken.add(key)
         return True
+
+    def admit(self, new: Task) -> bool:
+        """Whether a new task may go on. A held one needs a turn while its old task runs."""
+        view = self._make.view
+        old = view.task(new.replaces) if new.replaces is not None else None
+        has_old = old is not None and old.wanted and is_running(view, old)
+        return not (has_old and new.desired_state is TaskState.READY) or self.take(new)
 
     @cached_property
     def busy(self) -> set[SlotKey]:

@@ -8,19 +8,24 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.live.drain_forecast import drain_forecast
+from manager.orchestration.control_loop.table import TABLE
+from manager.orchestration.restarts.unhealthy_members import why_kept
+from manager.orchestration.scheduler.movable import has_other_node
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker
+from manager.orchestration.tasks.readiness import waiting_of
 from manager.state.lifecycle.app_facts import facts_of_app
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Event
 from shoal.model.objects import ManagerInfo, Service, Task, TaskStatus
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement, RestartPolicy
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import NodeRole, TaskState
+from shoal.model.states import NodeRole, NodeState, TaskState
 from shoal.model.stored_causes import Why
 from tests.builders import (
     SECOND,
@@ -124,8 +129,8 @@ class Shop(World):
         self.node("n1", "drain")
         self.run(seconds)
 
-    def is_stopped_when_unhealthy(self) -> bool:
-        (task,) = self.running("s1")
+    def is_stopped_when_unhealthy(self, slot: int = 1) -> bool:
+        (task,) = (task for task in self.running("s1") if task.slot == slot)
         self.set_status(task, TaskState.RUNNING, Why.UNHEALTHY().text)
         self.run(2)
         return not is_spared(self.tables, task, facts_of_app(self.tables, "shop"))
@@ -205,6 +210,13 @@ def test_drain_goes_on_after_a_successor_has_kept_failing():
     assert shop.nodes_in_use() == ["n1"]
     shop.run(30)
     assert shop.nodes_in_use() == ["n2"]
+
+
+def test_drain_goes_on_after_the_restart_policy_has_given_up_on_a_successor():
+    shop = Shop(replicas=2, order="start-first", restart=RestartPolicy(condition="none"))
+    shop.lacks_image = lambda task: task.slot == 1
+    shop.drain()
+    assert shop.nodes_in_use() == ["n1", "n2"]
 
 
 def test_drain_goes_on_after_a_successor_has_hung_until_the_deadline():
@@ -291,6 +303,51 @@ def test_activated_node_replaces_its_old_tasks_in_turns(order):
     shop.check_quiet()
 
 
+@ORDERS
+def test_activated_node_takes_turns_while_the_update_goes_on_without_another(order):
+    shop = Shop(order=order, placement=Placement(max_replicas=3))
+    shop.node("n2")
+    shop.node("n3")
+    shop.put(replace(shop.service, spec=make_scaled(shop.service, 9)))
+    shop.run(10)
+    shop.node("n1", "pause")
+    shop.node("n2", "pause")
+    shop.release()
+    while len([task for task in shop.wanted() if task.node_id is None]) < 6:
+        shop.run(1)
+    assert shop.service.update is not None
+    shop.fewest, shop.most_starting = 9, 0
+    shop.node("n1")
+    shop.run(60)
+    assert len(shop.running("s1", 2)) == 6
+    assert (shop.most_starting, shop.fewest) == (1, 8 if order == "stop-first" else 9)
+
+
+def test_prepared_tasks_take_no_turns_once_the_node_of_their_old_tasks_is_lost():
+    shop = Shop(placement=Placement(max_replicas=3))
+    shop.node("n2")
+    shop.put(replace(shop.service, spec=make_scaled(shop.service, 6)))
+    shop.run(10)
+    shop.node("n1", "pause")
+    shop.release()
+    shop.run(60)
+    shop.node("n3")
+    shop.run(1)
+    shop.node("n1", "pause", state=NodeState.DOWN)
+    shop.run(START_SECONDS + 2)
+    assert len(shop.running("s1", 2)) == 6
+
+
+def test_held_task_is_started_when_it_gets_a_node_in_a_later_pass():
+    shop = Shop(replicas=1, order="start-first")
+    (task,) = shop.wanted()
+    pending = TaskStatus(state=TaskState.PENDING, timestamp=shop.now)
+    before = replace(task, desired_state=TaskState.READY, status=pending)
+    after = replace(before, status=replace(pending, state=TaskState.ASSIGNED))
+    (row,) = (row for row in TABLE if row.name == "start")
+    assert "s1" in row.keys_to_wake(Event(before=before, after=after), shop.tables)
+
+
 # -- rebalancing ----
 
 
@@ -339,12 +396,51 @@ def test_unhealthy_task_runs_while_the_new_version_cannot_start(order, obstacle)
     assert not any(shop.is_stopped_when_unhealthy() for _ in range(10))
 
 
+@ORDERS
+@pytest.mark.parametrize("obstacle", ["image", "node"])
+def test_unhealthy_task_runs_while_the_update_is_stuck_in_another_slot(order, obstacle):
+    shop = Shop(replicas=2, order=order)
+    shop.lacks_image = lambda task: obstacle == "image"
+    nowhere = Placement(constraints=("node.labels.zone==none",))
+    shop.release(placement=nowhere if obstacle == "node" else None)
+    shop.run(3)
+    assert not any(shop.is_stopped_when_unhealthy(slot=2) for _ in range(10))
+
+
+def test_unhealthy_task_is_replaced_if_the_new_version_runs_in_another_slot():
+    shop = Shop(replicas=3)
+    shop.lacks_image = lambda task: task.slot == 2
+    shop.release()
+    shop.run(15)
+    assert shop.is_stopped_when_unhealthy(slot=3)
+
+
+def test_unhealthy_task_is_replaced_if_another_slot_only_waits_for_its_node():
+    shop = Shop(replicas=1, placement=Placement(max_replicas=1))
+    shop.node("n2")
+    shop.put(replace(shop.service, spec=make_scaled(shop.service, 2)))
+    shop.run(10)
+    shop.node("n1", "pause")
+    shop.release()
+    shop.decide()
+    (task,) = (task for task in shop.running("s1") if task.slot == 2)
+    assert [t.slot for t in waiting_of(shop.tables, shop.service).tasks] == [1]
+    assert not why_kept(shop.tables, task, shop.now, has_other_node)
+
+
 # -- failed pulls ----
 
 
-@pytest.mark.parametrize("is_app", [True, False])
-@pytest.mark.parametrize(("delay", "pauses"), [(None, [5, 5, 5, 10, 20, 30, 30]), (7, [7] * 7)])
-def test_failed_pulls_of_a_global_service_back_off_unless_it_has_a_delay(is_app, delay, pauses):
+@pytest.mark.parametrize(
+    ("is_app", "delay", "pauses"),
+    [
+        (True, None, [5, 5, 5, 10, 20, 30, 30]),
+        (True, 7, [7] * 7),
+        (False, None, [5] * 7),
+        (False, 7, [7] * 7),
+    ],
+)
+def test_failed_pulls_back_off_only_in_an_app_without_a_restart_delay(is_app, delay, pauses):
     policy = RestartPolicy(condition="any", delay=delay and delay * SECOND)
     shop = Shop(mode=ServiceMode(global_=Global()), restart=policy, is_app=is_app)
     pulls = []
