@@ -22,7 +22,10 @@ ROLE_READERS = {
     "state/lifecycle/job_runs.py",
 }
 """Whoever decides if an ended service runs again asks `ruling` instead."""
-GUESS = re.compile(r"_?(is|becomes)_(likely_|exited_|restored_|on_)?(server|seed|probation)")
+GUESS = re.compile(
+    r"_?(is|becomes)_(likely_|exited_|restored_|on_)?(server|seed|probation)"
+    r"|_?is_(probabl[ey]_job|job_by_name)"
+)
 
 
 @cache
@@ -41,8 +44,7 @@ def test_only_the_role_reads_how_long_a_service_has_run() -> None:
 
 
 def test_only_the_known_modules_ask_for_a_role() -> None:
-    pattern = r"lifecycle\.roles import (\([^)]*|.*)\b(role|is_probably_job|is_job_by_name)\b"
-    assert files_with(pattern) == ROLE_READERS
+    assert files_with(r"lifecycle\.roles import (\([^)]*|.*)\brole\b") == ROLE_READERS
 
 
 def test_no_other_function_is_named_like_a_guess() -> None:

@@ -43,8 +43,9 @@ from manager.state.serving import count_tasks
 from manager.state.stop_times import stop_time
 from manager.state.view import View, creation_order
 from manager.state.writer_handover import grace_period_end
+from shoal.model.apps.one_shot import may_run_once
 from shoal.model.canary.records import Canary, is_candidate
-from shoal.model.defaults import job_schedule, update_rule
+from shoal.model.defaults import endpoint_of, job_schedule, update_rule
 from shoal.model.ids import NetworkID, TaskID
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import Phase, VolumeRecord
@@ -250,6 +251,8 @@ def _monitor_period(view: View, service: Service, policy: Policy, now: datetime)
 
 
 def _may_be_setup(view: View, service: Service, now: datetime) -> bool:
+    if not may_run_once(service.spec) or endpoint_of(service.spec).ports:
+        return False
     return is_being_created(view, service, now) and role(view, service).has_job_name
 
 

@@ -23,7 +23,7 @@ from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import visible_networks
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.lifecycle.dockerenv import default_of
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.roles import role
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
@@ -206,7 +206,7 @@ def _with_records(view: View, sealer: Sealer, service: DefinedService) -> Define
     if (running := view.service_named(service.spec.name)) is None:
         return service
     private = view.keyed(PrivateRouteNames, running.id)
-    is_undecided = role(view, running).kind is Kind.UNDECIDED
+    is_undecided = role(view, running).kind.is_undecided
     return replace(
         service,
         login=registry_auth_of(sealer, running),

@@ -107,7 +107,7 @@ def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
         names.update(
             client.spec.name
             for client in filter(None, map(view.service_named, clients.names))
-            if role(view, client).kind is not Kind.UNDECIDED
+            if not role(view, client).kind.is_undecided
         )
         names.difference_update(clients.initiators)
     return tuple(

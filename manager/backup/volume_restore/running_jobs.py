@@ -15,7 +15,7 @@ from manager.operations.store_writer import WriteChecks
 from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable
-from manager.state.lifecycle.roles import is_job_by_name
+from manager.state.lifecycle.roles import Sign, role
 from manager.state.view import View, is_stopped
 from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import is_one_off, is_temporary
@@ -51,8 +51,10 @@ def running_jobs(view: View, app: str, begun_by: datetime | None = None) -> list
 
 
 def _is_a_job(view: View, service: Service) -> bool:
-    spec = service.spec
-    return is_job(spec) or (not is_temporary(spec.labels) and is_job_by_name(view, service))
+    """Of the probable jobs, only a name is reason enough to leave one stopped."""
+    if is_job(service.spec):
+        return True
+    return not is_temporary(service.spec.labels) and role(view, service).reason is Sign.JOB_NAME
 
 
 def _is_of_job(view: View, task: Task) -> bool:

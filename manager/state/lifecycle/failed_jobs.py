@@ -7,7 +7,7 @@ and its owner is told.
 
 from manager.state.lifecycle.restart_policy import ended_by_itself, restart_rule_of
 from manager.state.lifecycle.role_table import command_for
-from manager.state.lifecycle.roles import Kind, is_probably_job, role
+from manager.state.lifecycle.roles import Kind, role
 from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.model.apps.versions import app_of, short_name
@@ -20,8 +20,8 @@ def tasks_to_give_up(view: View, service: Service) -> list[Task]:
 
     The retries of a restart policy that the user wrote go on.
     """
-    if role(view, service).kind is not Kind.JOB:
-        return _unstarted_run(view, service) if is_probably_job(view, service) else []
+    if (kind := role(view, service).kind) is not Kind.JOB:
+        return _unstarted_run(view, service) if kind is Kind.PROBABLE_JOB else []
     iteration = service.job_status.iteration if service.job_status else None
     tasks = [t for t in view.tasks_of_service(service.id) if t.job_iteration == iteration]
     failed = [t for t in tasks if ended_by_itself(t) and t.status.state is TaskState.FAILED]
@@ -45,8 +45,8 @@ def repeat_notice(view: View, service: Service) -> str:
     spec, rule = service.spec, restart_rule_of(view, service.spec)
     if rule.condition is RestartCondition.NONE or rule.max_attempts:
         return ""
-    is_deployed = is_deployed_app(view, app_of(spec.labels))
-    if not is_deployed or role(view, service).kind not in (Kind.UNDECIDED, Kind.JOB):
+    is_deployed, kind = is_deployed_app(view, app_of(spec.labels)), role(view, service).kind
+    if not is_deployed or not (kind.is_undecided or kind is Kind.JOB):
         return ""
     return (
         f"Shoal keeps repeating {short_name(spec)} after each failure. To end that, run"

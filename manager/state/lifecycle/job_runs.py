@@ -6,7 +6,7 @@ even on a node that is down: containers outlive Shoal's daemons.
 """
 
 from manager.state.lifecycle.restart_policy import may_restart
-from manager.state.lifecycle.roles import is_probably_job
+from manager.state.lifecycle.roles import Kind, role
 from manager.state.lifecycle.unattended_tasks import app_has_replicated_volume, is_unattended
 from manager.state.serving import is_deployed_app, is_down
 from manager.state.view import View
@@ -68,8 +68,7 @@ def blocking_run(view: View, task: Task) -> Task | None:
 
 def updates_like_job(view: View, service: Service) -> bool:
     """Whether a probable job's tasks never overlap, unless its user has chosen an order."""
-    is_default = has_default_update_config(service.spec)
-    return is_default and _is_single(service.spec) and is_probably_job(view, service)
+    return has_default_update_config(service.spec) and _runs_alone(view, service)
 
 
 def has_done_its_work(view: View, task: Task) -> bool:
@@ -126,17 +125,18 @@ def _may_be_job(view: View, task: Task) -> bool:
         return False
     spec = service.spec
     return (
-        _is_single(spec)
-        and task.wanted
+        task.wanted
         and task.spec == spec.task_template
-        and is_probably_job(view, service)
         and not (has_health_check(spec) and task.status.state is TaskState.RUNNING)
+        and _runs_alone(view, service)
         and not app_has_replicated_volume(view, node, app_of(spec.labels))
     )
 
 
-def _is_single(spec: ServiceSpec) -> bool:
-    return mode_of(spec) is Mode.REPLICATED and replicas_of(spec) == 1
+def _runs_alone(view: View, service: Service) -> bool:
+    """Whether the service is a probable job with one replica."""
+    is_single = mode_of(service.spec) is Mode.REPLICATED and replicas_of(service.spec) == 1
+    return is_single and role(view, service).kind is Kind.PROBABLE_JOB
 
 
 def _is_of_app(view: View, spec: ServiceSpec) -> bool:

@@ -66,7 +66,7 @@ class Answer(Enum):
 
 RUN, NO_DATA, TELL, LEAVE = Answer
 COLUMNS = (Kind.SERVER, Kind.WORKER, Kind.UNDECIDED, Kind.JOB)
-"""A cron job has no column, because only its schedule runs it."""
+"""A probable job counts as undecided. A cron job has no column: only its schedule runs it."""
 
 # fmt: off
 TABLE: Mapping[Occasion, Sequence[Answer]] = {
@@ -123,6 +123,7 @@ def _column(
 ) -> Kind:
     """Return the service's role, unless its tasks show that its work is not finished."""
     kind, reason, _ = role(view, service)
+    kind = Kind.UNDECIDED if kind.is_undecided else kind
     if occasion is Occasion.LATER_EXIT and reason is Sign.AWAITED_SETUP:
         return Kind.UNDECIDED
     if not completed or kind in (Kind.JOB, Kind.CRON_JOB):

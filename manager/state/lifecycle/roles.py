@@ -41,13 +41,21 @@ _SEED = re.compile(r"seed(s|er)?|import")
 
 
 class Kind(Enum):
-    """A worker is meant to keep running too, but may yet be a long import."""
+    """A worker is meant to keep running too, but may yet be a long import.
+
+    A probable job is treated as a job while it runs, and as undecided once it has exited.
+    """
 
     SERVER = "server"
     WORKER = "worker"
     UNDECIDED = "undecided"
+    PROBABLE_JOB = "probable job"
     JOB = "job"
     CRON_JOB = "cron job"
+
+    @property
+    def is_undecided(self) -> bool:
+        return self in (Kind.UNDECIDED, Kind.PROBABLE_JOB)
 
 
 class Sign(Enum):
@@ -67,15 +75,26 @@ class Sign(Enum):
         " undecided service."
     )
     AWAITED_HEALTHY = "A service awaits it with `service_healthy` otherwise."
-    LONG_RUN = "One of its tasks has ever run for 10 minutes."
+    LONG_RUN = (
+        "One of its tasks has ever run for 10 minutes. That does not count if it has both"
+        ' `restart: "no"` and a job\'s name.'
+    )
     RESTARTS_ALWAYS = "It has `restart: always` or `restart: unless-stopped`."
     OLDER = "Shoal 0.5 or earlier, or the `docker` CLI, created it."
     CHANGED_BY_CLI = "It has no `restart` key, and the `docker` CLI made its last change."
+    JOB_NAME = (
+        "It has a job's name: one with a word such as `migrate`, `init` or `setup`. With"
+        ' `restart: "no"`, the words `seed` and `import` count too.'
+    )
+    LONE_RUN = (
+        'It has `restart: "no"`, or `seed` or `import` in its name. It has no health check or'
+        " volume, and no other service uses it."
+    )
     NONE = "None of the above applies."
 
 
 class Role(NamedTuple):
-    """`has_job_name`: it may become a job, and is named like one, as `mongo-init` is."""
+    """`has_job_name` is true for `mongo-init`, even if an earlier sign is the `reason`."""
 
     kind: Kind
     reason: Sign
@@ -89,34 +108,13 @@ class _Rule(NamedTuple):
 
 def role(view: View, service: Service) -> Role:
     """Return the role that the service's first sign gives it."""
-    spec = service.spec
     reason = next(sign for sign, rule in SIGNS.items() if rule.applies(view, service))
-    may_be_setup = may_run_once(spec) and not endpoint_of(spec).ports
-    return Role(SIGNS[reason].kind, reason, may_be_setup and _is_named(spec, _SETUP))
+    return Role(SIGNS[reason].kind, reason, _has_job_name(service.spec))
 
 
-def is_probably_job(view: View, service: Service) -> bool:
-    """Whether a service that has not exited yet gets one run at a time.
-
-    Being undecided is not enough, since every young worker is.
-    """
-    if is_job_by_name(view, service):
-        return True
-    return (
-        (_never_restarts(service.spec) or _is_named(service.spec, _SEED))
-        and role(view, service).kind is Kind.UNDECIDED
-        and not _may_serve_others(view, service)
-    )
-
-
-def is_job_by_name(view: View, service: Service) -> bool:
-    """Whether a probable job's name is enough to leave it stopped after a restore."""
-    spec = service.spec
-    runs_once = _never_restarts(spec)
-    if not (_is_named(spec, _SETUP) or (runs_once and _is_named(spec, _SEED))):
-        return False
-    kind, reason, _ = role(view, service)
-    return kind is Kind.UNDECIDED or (runs_once and reason is Sign.LONG_RUN)
+def _has_job_name(spec: ServiceSpec) -> bool:
+    """A word for seeding is not enough alone, because `cassandra-seed` is a database."""
+    return _is_named(spec, _SETUP) or (_never_restarts(spec) and _is_named(spec, _SEED))
 
 
 def _is_named(spec: ServiceSpec, word: re.Pattern[str]) -> bool:
@@ -127,11 +125,14 @@ def _never_restarts(spec: ServiceSpec) -> bool:
     return restart_rule(spec).condition is RestartCondition.NONE
 
 
-def _may_serve_others(view: View, service: Service) -> bool:
+def _is_lone_run(view: View, service: Service) -> bool:
     spec = service.spec
+    if not (_never_restarts(spec) or _is_named(spec, _SEED)):
+        return False
     if has_health_check(spec) or volume_mounts(spec) or adopted_volumes(view, service):
-        return True
-    return any(spec.name in used for used in used_services(view, app_of(spec.labels)).values())
+        return False
+    used = used_services(view, app_of(spec.labels))  # last, because it reads the whole app
+    return not any(spec.name in names for names in used.values())
 
 
 def is_reachable(spec: ServiceSpec) -> bool:
@@ -162,6 +163,11 @@ def is_being_created(view: View, service: Service, now: datetime) -> bool:
 def _has_run_long(view: View, service: Service) -> bool:
     record = view.keyed(ServiceUptime, service.id)
     return record is not None and record.is_server
+
+
+def _is_long_running(view: View, service: Service) -> bool:
+    is_long_job = _never_restarts(service.spec) and _has_job_name(service.spec)
+    return _has_run_long(view, service) and not is_long_job
 
 
 def _is_new(view: View, service: Service) -> bool:
@@ -208,10 +214,12 @@ SIGNS: Mapping[Sign, _Rule] = {
     Sign.MEMBER: _Rule(Kind.SERVER, is_certain_member),
     Sign.AWAITED_SETUP: _Rule(Kind.SERVER, _is_awaited_setup),
     Sign.AWAITED_HEALTHY: _Rule(Kind.SERVER, _is_awaited_healthy),
-    Sign.LONG_RUN: _Rule(Kind.WORKER, _has_run_long),
+    Sign.LONG_RUN: _Rule(Kind.WORKER, _is_long_running),
     Sign.RESTARTS_ALWAYS: _Rule(Kind.WORKER, lambda _, s: _restarts_always(s.spec)),
     Sign.OLDER: _Rule(Kind.WORKER, is_older),
     Sign.CHANGED_BY_CLI: _Rule(Kind.WORKER, _was_changed_by_cli),
+    Sign.JOB_NAME: _Rule(Kind.PROBABLE_JOB, lambda _, s: _has_job_name(s.spec)),
+    Sign.LONE_RUN: _Rule(Kind.PROBABLE_JOB, _is_lone_run),
     Sign.NONE: _Rule(Kind.UNDECIDED, lambda _view, _service: True),
 }
 """The first sign that applies decides."""

@@ -11,7 +11,7 @@ from manager.operations.services import ServiceUpdate
 from manager.orchestration.services import uptimes
 from manager.orchestration.services.one_shots import conversion
 from manager.orchestration.updates.journal_entries import entries_of
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.roles import role
 from manager.store import activity_log, keys
 from manager.store.draft import Draft
 from manager.store.kv import DeleteRange
@@ -230,4 +230,4 @@ async def test_outage_of_the_managers_does_not_count_as_uptime(cluster):
             view, service.id, now, cluster.manager.operations.ids
         ).groups:
             view.apply(group.changes)
-        assert (role(view, service).kind is Kind.UNDECIDED) is expected
+        assert role(view, service).kind.is_undecided is expected
