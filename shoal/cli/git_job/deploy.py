@@ -26,7 +26,7 @@ from shoal.cli.git_job.fetch import check_out, file_objects
 from shoal.cli.git_job.inputs import inputs_digest
 from shoal.common.error_text import printable
 from shoal.model.access.token_format import parse_token
-from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.errors import (
     TEMPORARY_CODES,
@@ -93,7 +93,10 @@ class _RisksFound(FailedPrecondition):
 
 
 class _Rollout(RolloutClient):
-    """Asks nobody: a risky change that is not confirmed stops the deploy."""
+    """Asks nobody: a risky change that is not confirmed stops the deploy.
+
+    The end of a task that is not ready is only a warning, because a commit may correct it.
+    """
 
     confirmation_advice = "Upgrade all managers, or deploy this commit with `shoal deploy`"
 
@@ -105,7 +108,12 @@ class _Rollout(RolloutClient):
 
     @override
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        self.risks |= {risk.confirmation: risk for risk in risks}
+        for risk in risks:
+            if risk.kind != RiskKind.MIGRATION_ENDED:
+                self.risks[risk.confirmation] = risk
+            elif not risk.is_among(self.confirmed):
+                display.note(risk.warning)
+                self.confirmed += (risk.confirmation,)
         if new := [risk for risk in self.risks.values() if not risk.is_among(self.confirmed)]:
             for risk in new:
                 display.note(risk.warning)

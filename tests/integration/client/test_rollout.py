@@ -19,7 +19,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps.deploys import AppStatus, DeployEvent, DeployRequest, Verdict
-from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
+from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.git.jobs import DeployCommit
 from shoal.model.ingress.api import IngressStatus
@@ -171,6 +171,20 @@ async def test_git_job_accepts_only_the_risk_whose_id_is_confirmed(client: Clien
     await rollout.confirm_risks(risky("1f").unconfirmed, PlainDisplay())
     with pytest.raises(FailedPrecondition, match="wait for an admin"):  # masked, both are alike
         await rollout.confirm_risks(risky("2e").unconfirmed, PlainDisplay())
+
+
+async def test_git_job_takes_over_from_a_task_that_is_not_ready(
+    client: Client, capsys: pytest.CaptureFixture[str]
+) -> None:
+    work = DeployCommit(app="shop", branch="", commit="", token="", request_id="")
+    rollout = JobRollout(client, "shop", work)
+    risk = RiskyChange(kind=RiskKind.MIGRATION_ENDED, service="db", message="migrates", id="3d")
+    await rollout.confirm_risks([risk], PlainDisplay())
+    assert rollout.confirmed == ("3d",)
+    assert "warning: migrates" in "".join(capsys.readouterr())
+    with pytest.raises(FailedPrecondition, match="wait for an admin"):
+        await rollout.confirm_risks([risk, *risky("2e").unconfirmed], PlainDisplay())
+    assert list(rollout.risks) == ["2e"]
 
 
 async def test_risks_that_keep_changing_end_the_command(
