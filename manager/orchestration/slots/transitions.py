@@ -55,8 +55,9 @@ Apps have these further rules:
   is stop-first, unless its user has chosen an order.
 * An update's new task may be migrating data until it is ready, if it has a new image and any
   service of its app has data (`first_starts`). Meanwhile the service's other new tasks are
-  held, and the successor of a crashed or lost old task has the old spec. In all other cases a
-  new task has the service's present spec, even if its update is paused.
+  held, and the successor of an old task that crashes, or whose node is lost or shuts down, has
+  the old spec. In all other cases a new task has the service's present spec, even if its update
+  is paused.
 """
 
 from collections.abc import Iterable, Sequence
@@ -93,7 +94,7 @@ from manager.orchestration.tasks.slots import (
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
-from manager.state.lifecycle.first_starts import awaited_migration
+from manager.state.lifecycle.first_starts import awaited_migration, keeps_old_release
 from manager.state.lifecycle.job_runs import awaited_run, updates_like_job
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
@@ -212,6 +213,8 @@ def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
         return Order.PREPARE_FIRST if can_keep(view, old) else Order.STOP_FIRST
     if not old.slot or not is_running(view, old) or why_owner_is_gone(view, old):
         return Order.STOP_FIRST
+    if cause is Cause.SHUTDOWN and keeps_old_release(view, service, old):
+        return Order.STOP_FIRST  # the successor has the old spec, which cannot overlap
     overlaps = moves_start_first(service.spec) and not updates_like_job(view, service)
     if overlaps and not has_claimed_anonymous_volume(view, service):
         return Order.START_FIRST
@@ -478,9 +481,12 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
     order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
     delay = _AT_ONCE if order is Order.STOP_FIRST else _delay_of_move(make, slot, old)
-    # A shutdown has little time, so it takes turns only where they prevent downtime.
+    # A shutdown has little time, so it takes turns only where they prevent downtime. It cannot
+    # wait for the turn of a slot that is migrating data.
     takes_turns = cause is Cause.DRAIN or (
-        cause is Cause.SHUTDOWN and order is Order.STOP_FIRST
+        cause is Cause.SHUTDOWN
+        and order is Order.STOP_FIRST
+        and not keeps_old_release(view, make.service, old)
     )
     if takes_turns and delay is not None and _awaits_turn_to_leave(make, old, turns):
         return Group(_give_up_ended(make, slot), why)

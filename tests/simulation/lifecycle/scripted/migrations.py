@@ -178,3 +178,27 @@ async def dependency_of_a_migrating_preview_fails(owner: Owner) -> None:
     await owner.deploy(file := changed(file, "web", depends_on={"db": STARTED}))
     file = released(released(file, "web", work=25), "db", flaw=Flaw.CRASHES)
     await owner.deploy(file, "--preview")
+
+
+@history(nodes=3)
+async def node_of_an_old_replica_reboots_during_a_migration(owner: Owner) -> None:
+    await owner.deploy(file := _with_migrating_server(domain="", replicas=3))
+    owner.meanwhile(owner.deploy(released(file, "web", work=30)))
+    work = await owner.sees_work_by("web", release=2)
+    node = "n3" if work.by.node == "n2" else "n2"
+    owner.meanwhile(owner.suffer("reboot", node, 30))
+    await asyncio.sleep(15)
+    now = owner.world.truth.now()
+    runs = [r for r in owner.story.runs_of("web") if r.runs_at(now) and r.node != node]
+    assert sorted(run.program.release for run in runs) == [1, 1, 1, 2]
+
+
+@history(nodes=2)
+async def only_node_of_a_global_service_is_drained_during_its_migration(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", node="n2", replicas=0))
+    owner.meanwhile(owner.deploy(released(file, "web", work=60)))
+    await owner.sees_work_by("web", release=2)
+    await owner.drain("n2")
+    await asyncio.sleep(30)
+    await owner.activate("n2")
+    await asyncio.sleep(70)
