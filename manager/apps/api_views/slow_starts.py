@@ -74,10 +74,15 @@ def _way_back(view: View, app: str, service: str, image: str, now: datetime) -> 
 
 
 class Interruption(NamedTuple):
-    """What happened to a first start, with the commands to read logs and accept the data."""
+    """What happened to a first start, with the commands to read logs and accept the data.
+
+    `way_back` is empty once the service runs again. So it is no part of a command's warning,
+    which would be shown again with its other text.
+    """
 
     title: str
     reason: str
+    way_back: str
     logs: str
     accept: str
 
@@ -97,28 +102,27 @@ def describe_interruption(
         event = f"Its task{where} was not ready yet when that node stopped responding"
     reason = (
         f"{event}, so an import or migration may be incomplete, even if the service runs"
-        f" later. Check its logs and its data. {_how_to_redo(view, app, entry, now)}"
+        f" later. Check its logs and its data. {_how_to_redo(app, entry)}"
     )
     target = quote(f"{app}/{name}")
     accept = f"shoal app accept-data {target}" if entry.is_interrupted else ""
-    return Interruption(title, reason, f"shoal logs {target}", accept)
+    is_open = not (entry.is_import or entry.is_settled)
+    back = _way_back(view, app, entry.service, entry.image, now) if is_open else None
+    way_back = f"To go back, {back.text}" if back else ""
+    return Interruption(title, reason, way_back, f"shoal logs {target}", accept)
 
 
-def _how_to_redo(view: View, app: str, entry: Migration, now: datetime) -> str:
+def _how_to_redo(app: str, entry: Migration) -> str:
     if entry.is_import and not entry.restore and all(map(_is_one_volume, entry.data)):
         return (
             f"To redo an import, run `shoal app stop {app}` and `shoal volume rm"
             f" {' '.join(entry.data)}`, which deletes all data there, and deploy again. If"
             " there was earlier data that you need, restore a backup instead"
         )
-    redo = (
+    return (
         f"To redo it, restore a backup from before {utc_text(entry.began_at)}, if `shoal app"
         f" backups {app}` lists one; that gives up all later writes"
     )
-    if entry.is_import or entry.is_settled:
-        return redo
-    back = _way_back(view, app, entry.service, entry.image, now)
-    return f"{redo}. To go back, {back.text}" if back else redo
 
 
 def _is_one_volume(name: str) -> bool:
@@ -128,6 +132,6 @@ def _is_one_volume(name: str) -> bool:
 def interruption_warnings(view: View, app: str, now: datetime) -> Iterator[str]:
     """Yield a command's notice for each interrupted first start of an app."""
     for entry in interruptions(view, app):
-        title, reason, _, accept = describe_interruption(view, app, entry, now)
+        title, reason, _, _, accept = describe_interruption(view, app, entry, now)
         end = f". If the data is complete, `{accept}` ends this warning" if accept else ""
         yield from warning_notices([f"{title}. {reason}{end}"])

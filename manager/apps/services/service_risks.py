@@ -6,6 +6,7 @@ from manager.orchestration.services.replicated_mode import removed_by_scaling
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.lifecycle.first_starts import (
     may_be_migrating,
+    migrating_clients,
     migrating_tasks,
     started_service,
 )
@@ -34,8 +35,8 @@ def service_risks(view: View, service: Service, spec: ServiceSpec) -> list[Risky
 
 
 def _ended_by(view: View, service: Service, spec: ServiceSpec) -> list[Task]:
-    """Return the tasks that an update ends, if the service may be migrating data."""
-    tasks = migrating_tasks(view, [service])
+    """Return the tasks that an update ends, if a migration needs one of the service's."""
+    tasks = _needed_by_migrations(view, [service])
     if not tasks or mode_of(spec) is not mode_of(service.spec):
         return tasks
     if not compare_specs(service.spec, spec)[0]:
@@ -43,15 +44,28 @@ def _ended_by(view: View, service: Service, spec: ServiceSpec) -> list[Task]:
     return [] if is_global(spec) else removed_by_scaling(view, service, most_replicas(spec))
 
 
+def _needed_by_migrations(view: View, services: Iterable[Service]) -> list[Task]:
+    """Return the services' tasks that may be migrating data, or serve data to one that is."""
+    return [
+        task
+        for service in services
+        for task in (
+            *migrating_tasks(view, [service]),
+            *(t for t in view.tasks_of_service(service.id) if any(migrating_clients(view, t))),
+        )
+    ]
+
+
 def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
     """Return what every command says before it ends these tasks: a risk for each service."""
-    names = {started_service(t.service_spec) for t in ended if may_be_migrating(view, t)}
+    cut_off = (t for task in ended for t in (task, *migrating_clients(view, task)))
+    names = {started_service(t.service_spec) for t in cut_off if may_be_migrating(view, t)}
     return [
         service_risk(
             RiskKind.MIGRATION_ENDED,
             service.spec,
-            "it may be importing or migrating data, and ending its task can leave that data"
-            " incomplete. To avoid that, wait until `shoal ps"
+            "it may be importing or migrating data, and ending its task, or that of its"
+            " database, can leave that data incomplete. To avoid that, wait until `shoal ps"
             f" {app_of(service.spec.labels)}` shows that it is ready",
         )
         for service in filter(None, map(view.service_named, sorted(names)))
@@ -60,7 +74,7 @@ def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
 
 def stop_risks(view: View, services: Iterable[Service]) -> list[RiskyChange]:
     """Return the risks of ending all tasks of these services, and their canaries."""
-    return migration_risks(view, migrating_tasks(view, services))
+    return migration_risks(view, _needed_by_migrations(view, services))
 
 
 def canary_risks(view: View, app: str) -> list[RiskyChange]:

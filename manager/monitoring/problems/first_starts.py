@@ -101,7 +101,7 @@ def _interrupted_start(view: View, app: str, entry: Migration, facts: Facts) -> 
         kind=ProblemKind.TASK_FAILED,
         severity=Severity.WARNING,
         title=capitalized(told.title),
-        reason=sentences(told.reason),
+        reason=sentences(told.reason, told.way_back),
         since=entry.began_at,
         services=tuple(names),
         actions=tuple(actions),

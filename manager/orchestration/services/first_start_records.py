@@ -112,10 +112,15 @@ def _begun(view: View, app: str) -> list[Migration]:
 def accepting(
     view: View, app: str, services: Collection[str], now: datetime
 ) -> tuple[Change, ...]:
-    """Return the change that forgets the interrupted starts of these services."""
-    entries = migrations_of(view, app)
-    kept = [e for e in entries if not (e.is_interrupted and e.service in services)]
-    return _recording(view, app, kept, now)
+    """Return the change that ends the warnings about these services' interrupted starts.
+
+    The entries stay, because without them Shoal would roll back a service that awaits its node.
+    """
+    entries = [
+        replace(e, is_accepted=True) if e.is_interrupted and e.service in services else e
+        for e in migrations_of(view, app)
+    ]
+    return _recording(view, app, entries, now)
 
 
 def restoring(view: View, volumes: Collection[str], now: datetime) -> tuple[Change, ...]:

@@ -85,13 +85,6 @@ def _is_awaited(task: Task) -> bool:
     return is_starting and (not error or parse_cause(error).kind in _NOT_READY)
 
 
-def has_slow_start(view: View, names: Iterable[str]) -> bool:
-    """Whether a task of one of the named services is starting slowly."""
-    services = filter(None, map(view.service_named, names))
-    tasks = (task for service in services for task in view.tasks_of_service(service.id))
-    return any(is_starting_slowly(view, task) for task in tasks)
-
-
 def may_be_migrating(view: View, task: Task) -> bool:
     """Whether ending the task may leave data incomplete. A job has rules of its own."""
     if not is_starting_slowly(view, task):
@@ -209,7 +202,10 @@ def migrations_of(view: View, app: str) -> list[Migration]:
 
 
 def _with_task(view: View, entry: Migration) -> Migration | None:
-    """Return None if the task was ready, has exited by itself, or has never started."""
+    """Return None if the task was ready, has exited by itself, or has never started.
+
+    An accepted interruption ends once it no longer forbids a rollback.
+    """
     task = view.task(entry.task)
     if _is_ready(task):
         return None
@@ -226,6 +222,8 @@ def _with_task(view: View, entry: Migration) -> Migration | None:
         if task.wanted and not task.ended:
             return entry if entry.is_unconfirmed or _is_awaited(task) else None
     is_settled = entry.is_settled or _is_settled(view, entry)
+    if entry.is_accepted and (is_settled or view.service_named(entry.service) is None):
+        return None
     return replace(entry, is_interrupted=True, is_settled=is_settled)
 
 
@@ -327,7 +325,8 @@ def interruptions(view: View, app: str) -> list[Migration]:
     found: dict[str, Migration] = {}
     for entry in _on_present_data(view, app):
         is_in_doubt = not entry.has_exited and _is_silent(view, entry.node)
-        if not entry.is_unconfirmed and (entry.is_interrupted or is_in_doubt):
+        is_hidden = entry.is_unconfirmed or entry.is_accepted
+        if not is_hidden and (entry.is_interrupted or is_in_doubt):
             found.setdefault(entry.service, entry)
     return list(found.values())
 
@@ -356,9 +355,29 @@ def resumed_migration(view: View, task: Task) -> Migration | None:
     return next((entry for entry in entries if entry.image == image), None)
 
 
+def migrating_clients(view: View, task: Task) -> Iterator[Task]:
+    """Yield other services' tasks that may be migrating the data that this task serves."""
+    server = view.service(task.service_id)
+    if server is None or not (task.wanted and is_up(task)):
+        return
+    for entry in _stored(view, app_of(server.spec.labels)):
+        client, service = view.task(entry.task), view.service_named(entry.service)
+        if client is None or service is None or not may_be_migrating(view, client):
+            continue
+        if writes_to(entry, data_names(view, [server]) - data_names(view, [service])):
+            yield client
+
+
 def has_no_time_limit(view: View, task: Task) -> bool:
     """Whether a task starts slowly, or waits to continue such a start."""
     return is_starting_slowly(view, task) or resumed_migration(view, task) is not None
+
+
+def has_slow_start(view: View, names: Iterable[str]) -> bool:
+    """Whether a task of one of the named services has no time limit."""
+    services = filter(None, map(view.service_named, names))
+    tasks = (task for service in services for task in view.tasks_of_service(service.id))
+    return any(has_no_time_limit(view, task) for task in tasks)
 
 
 def awaits_slow_owner(view: View, task: Task) -> bool:

@@ -54,6 +54,7 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         has_exited: the task has init scripts, and has ended by itself.
         is_interrupted: the task was stopped, killed or lost; or its scripts were then skipped.
         is_settled: the service has been ready or has exited since the interruption.
+        is_accepted: a user has ended the warning. The entry stays until it is settled.
     """
 
     service: str
@@ -71,6 +72,7 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     has_exited: bool = False
     is_interrupted: bool = False
     is_settled: bool = False
+    is_accepted: bool = False
 
 
 class Migrations(KeyedObject, frozen=True, kw_only=True, gc=False):

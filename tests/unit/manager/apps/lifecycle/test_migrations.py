@@ -9,6 +9,7 @@ from manager.apps.commands.data_acceptance import accept_data
 from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.plan.container_data import restart_risks
 from manager.apps.services.drain_risks import drain_risks
+from manager.apps.services.service_risks import migration_risks
 from manager.reboots.plan import reboot_plan
 from manager.state.keyed_changes import put
 from manager.store.tables import tables_of
@@ -32,6 +33,7 @@ from tests.unit.manager.apps.lifecycle.test_first_starts import (
 )
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, stop
+from tests.unit.manager.apps.test_updates import contents, update
 
 RISK = "may be importing or migrating data, and ending its task"
 INIT_SCRIPT = "/docker-entrypoint-initdb.d/import.sql"
@@ -123,6 +125,33 @@ async def test_rollback_by_a_user_takes_over_from_the_wait_for_a_node(shop):
     assert (await shop.deploy(with_data("modern"))).failures[0].rolled_back
 
 
+@checked
+async def test_update_by_a_user_takes_over_from_the_wait_for_a_node(shop):
+    await shop.deploy(with_data())
+    shop.moved = {"db": "migrating"}
+    shop.start(update(shop))
+    await asyncio.sleep(15)
+    await set_availability(shop, "drain")
+    shop.moved = {"db": "fixed"}
+    await update(shop)
+    assert contents(shop, "db") == ["fixed"]
+    await set_availability(shop, "active")
+
+
+@checked
+async def test_accepting_the_data_ends_the_notice_and_starts_no_rollback(shop):
+    await shop.deploy(with_data())
+    await begin(shop, with_data("migrating"))
+    await set_availability(shop, "drain")
+    assert await accept_data(shop.manager.operations, APP, []) == ("db",)
+    await asyncio.sleep(60)
+    assert (shop.images(), interrupted(shop)) == ({"db": "migrating"}, {})
+    shop.start_fault = lambda _: RUNNING
+    await set_availability(shop, "active")
+    await asyncio.sleep(15)
+    assert not shop.memory.all_keyed(Migrations)
+
+
 @pytest.mark.parametrize(
     ("labels", "timeout"), [({"shoal.update.deadline": "100s"}, 0), ({}, 100)]
 )
@@ -182,12 +211,29 @@ async def test_each_command_that_ends_a_migrating_task_says_so_first(shop):
 
 
 @checked
+async def test_command_that_ends_the_database_of_a_migrating_task_says_so_first(shop):
+    await shop.deploy(with_data(web="web"))
+    await begin(shop, with_data(web="migrating"))
+    view, changed = shop.memory, {"image": "db", "environment": {"A": "1"}}
+    for messages in (
+        await shop.risks(with_data(changed, web="migrating")),
+        [risk.message for risk in await restart_risks(view, [shop.service("db")], shop.answer)],
+        [
+            risk.message
+            for risk in migration_risks(view, tasks(shop, "db", "db", RUNNING.state))
+        ],
+    ):
+        assert [m.partition(":")[0] for m in messages if RISK in m] == ["service web"]
+
+
+@checked
 async def test_command_that_leaves_the_migrating_task_alone_asks_nothing(shop):
-    await shop.deploy(with_data(web=web("web", 2)))
-    await begin(shop, with_data(web=web("migrating", 2)))
+    await shop.deploy(with_data(web=web("web", 2), cache="cache"))
+    await begin(shop, document := with_data(web=web("migrating", 2), cache="cache"))
     [task] = tasks(shop, "web", "migrating")
-    assert not await shop.risks(with_data(web=web("migrating", 2), worker="worker"))
-    assert not await restart_risks(shop.memory, [shop.service("db")], shop.answer)
+    document["services"]["worker"] = {"image": "worker"}
+    assert not await shop.risks(document)
+    assert not await restart_risks(shop.memory, [shop.service("cache")], shop.answer)
     await scale(shop, confirmed=(), web=1)
     assert shop.memory.task(task.id).wanted
 
@@ -230,6 +276,15 @@ async def test_interrupted_import_is_known_until_its_data_is_accepted(shop):
     assert await accept_data(operations, APP, []) == ()
     await asyncio.sleep(1)
     assert not shop.memory.all_keyed(Migrations)
+
+
+@checked
+async def test_command_names_an_interruption_once(shop):
+    await shop.deploy(with_data())
+    await begin(shop, with_data("migrating"))
+    shop.start_fault = lambda _: None
+    await shop.deploy(with_data("slow"))
+    assert shop.notices.count("the first start of shop_db was interrupted") == 1
 
 
 @checked
