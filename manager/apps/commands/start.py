@@ -33,6 +33,7 @@ from manager.apps.verdict.watcher import Watcher
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
+from manager.state.lifecycle.role_table import command_for
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -68,6 +69,7 @@ class Start:
         self._memory = view = operations.memory
         self._app = app
         named = named_services(view, app, names)
+        self._named = tuple(named.values())
         needed = _with_dependencies(view, app, named, scope.followers)
         named |= {name: needed[name] for name in scope.followers if name in needed}
         self._notices = scope.notices
@@ -177,14 +179,23 @@ class Start:
         if error:
             summary = f"the {self._verb} of {self._subject} has failed: {error}"
         elif not changed:
-            reason = "is not stopped" if self._verb == "start" else "has only jobs"
-            summary = f"No changes: {self._subject} {reason}"
+            summary = f"No changes: {self._subject} {self._why_unchanged()}"
         return Verdict(
             succeeded=not error,
             changed=changed,
             summary=summary,
             status=app_status(self._memory, self._app, self._operations.me),
             failures=(*failures, *self._overdue),
+        )
+
+    def _why_unchanged(self) -> str:
+        if self._verb == "start":
+            return "is not stopped"
+        if (job := next((s.spec for s in self._named if is_job(s.spec)), None)) is None:
+            return "has nothing to restart"
+        return (
+            "has only jobs, which a restart does not run. To run"
+            f" {short_name(job)}, use {command_for('run', job)}"
         )
 
     def _policy_of(self, service: Service) -> Policy:
