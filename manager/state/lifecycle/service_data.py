@@ -10,6 +10,7 @@ from shoal.model.objects import Service
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.states import Availability
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 
@@ -47,3 +48,10 @@ def is_data_gone(view: View, claim: VolumeClaim) -> bool:
     if claim.node_id.lower() not in abandoned and claim.hostname.lower() not in abandoned:
         return False
     return node is None or is_down(node) or node.spec.availability == Availability.DRAIN
+
+
+def mounts_volume(view: View, service: Service, volume: str) -> bool:
+    adopted = adopted_volumes(view, service)
+    return (adopted is not None and volume in adopted.names.values()) or any(
+        may_be_same(volume, mount.source) for mount in volume_mounts(service.spec)
+    )

@@ -6,17 +6,28 @@ from msgspec.structs import replace
 
 from tests.simulation.lifecycle.owner import Owner
 from tests.simulation.lifecycle.project import (
+    API,
     COMPLETED,
     DATABASE,
+    HEALTHY,
     JOB,
     MIGRATION,
     STARTED,
     WORKER,
+    File,
+    changed,
     released,
     with_backend,
 )
 from tests.simulation.lifecycle.scripted.setting import SITE, history
+from tests.simulation.lifecycle.story import Command
 from tests.simulation.releases.seen import Flaw
+
+MIGRATED = {
+    "db": DATABASE,
+    "migrate": MIGRATION,
+    "worker": replace(WORKER, depends_on={"migrate": COMPLETED}),
+}
 
 
 @history(nodes=2)
@@ -130,11 +141,52 @@ async def cron_job_fails(owner: Owner) -> None:
 
 @history()
 async def database_is_emptied(owner: Owner) -> None:
-    worker = replace(WORKER, depends_on={"migrate": COMPLETED})
-    await owner.deploy(file := {"db": DATABASE, "migrate": MIGRATION, "worker": worker})
+    await owner.deploy(MIGRATED)
     await owner.stop()
     await owner.remove_volumes()
-    await owner.deploy(file)
+    await owner.deploy(MIGRATED)
+
+
+def _with_slow_api(file: File) -> File:
+    file = changed(file, "migrate", depends_on={"db": HEALTHY, "api": HEALTHY})
+    return {**file, "api": replace(API, start=40)}
+
+
+async def _restore_overtakes(owner: Owner, file: File) -> Command:
+    """Restore while the deploy's migration waits for a slow service."""
+    deploy = owner.meanwhile(owner.deploy(_with_slow_api(file)))
+    await asyncio.sleep(8)
+    restore = await owner.restore("--no-backup")
+    await deploy
+    assert [command.exit_code for command in owner.story.commands_of("deploy")] == [0, 0]
+    return restore
+
+
+@history()
+async def restore_overtakes_the_deploy_of_an_emptied_database(owner: Owner) -> None:
+    await owner.deploy(MIGRATED)
+    await owner.back_up()
+    await owner.stop()
+    await owner.remove_volumes()
+    assert (await _restore_overtakes(owner, MIGRATED)).says("migrate does not run again")
+    assert (await owner.deploy(_with_slow_api(MIGRATED))).says("No changes")
+    assert len(owner.story.runs_of("migrate")) == 1
+
+
+@history()
+async def restore_overtakes_the_deploy_of_a_changed_migration(owner: Owner) -> None:
+    await owner.deploy(MIGRATED)
+    await owner.back_up()
+    restore = await _restore_overtakes(owner, released(MIGRATED, "migrate"))
+    assert restore.says("may run it on the restored")
+    assert not restore.says("not run again")
+    assert len(owner.story.runs_of("migrate")) == 2
+
+
+@history()
+async def job_is_restarted(owner: Owner) -> None:
+    await owner.deploy({"seed": replace(JOB, restart="")})
+    assert (await owner.restart("seed")).says("`shoal run shop/seed`")
 
 
 @history()
