@@ -2,7 +2,7 @@
 
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
-from manager.state.lifecycle.first_starts import has_slow_start
+from manager.state.lifecycle.begun_migrations import has_slow_start
 from manager.state.view import View, is_stopped
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.rollouts import AppRollout

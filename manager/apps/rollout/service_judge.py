@@ -30,7 +30,7 @@ from manager.orchestration.updates.rollback_target import (
     fallback_spec,
     has_working_tasks,
 )
-from manager.state.lifecycle.first_starts import forbids_rollback
+from manager.state.lifecycle.begun_migrations import forbids_rollback
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.view import View
 from shoal.model.apps.scale import with_scale_of

@@ -32,8 +32,8 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.orchestration.tasks.slots import awaits_reboot, slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import is_completed_early, rule_of
+from manager.state.lifecycle.begun_migrations import has_no_time_limit
 from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
-from manager.state.lifecycle.first_starts import has_no_time_limit
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.lifecycle.restarting_nodes import restarting_nodes
 from manager.state.lifecycle.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role

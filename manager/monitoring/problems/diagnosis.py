@@ -53,7 +53,7 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.state.lifecycle.first_starts import has_no_time_limit
+from manager.state.lifecycle.begun_migrations import has_no_time_limit
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity

@@ -9,7 +9,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.orchestration.tasks.readiness import trouble_of
-from manager.state.lifecycle.first_starts import has_no_time_limit, interruptions
+from manager.state.lifecycle.begun_migrations import has_no_time_limit, interruptions
 from manager.state.view import View
 from shoal.model.api.problems import (
     INTERRUPTED,

@@ -20,12 +20,12 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete, edit
-from manager.state.lifecycle.first_starts import (
+from manager.state.lifecycle.begun_migrations import (
     finished_migrations,
     migrations_of,
     new_migrations,
-    writes_to,
 )
+from manager.state.lifecycle.first_starts import writes_to
 from manager.state.lifecycle.service_data import has_data, is_data_gone
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_deployed_app, is_up

@@ -53,7 +53,8 @@ from manager.orchestration.updates.rollback_target import (
     has_working_tasks,
     is_on_trial,
 )
-from manager.state.lifecycle.first_starts import forbids_rollback, may_be_migrating
+from manager.state.lifecycle.begun_migrations import forbids_rollback
+from manager.state.lifecycle.first_starts import may_be_migrating
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View, is_stopped

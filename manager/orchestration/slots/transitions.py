@@ -54,7 +54,7 @@ Apps have these further rules:
 * A job's new task is held until the run before it has ended. A service that is probably a job
   is stop-first, unless its user has chosen an order.
 * An update's new task may be migrating data until it is ready, if it has a new image and any
-  service of its app has data (`first_starts`). Meanwhile the service's other new tasks are
+  service of its app has data (`migration_turns`). Meanwhile the service's other new tasks are
   held, and the successor of an old task that crashes, or whose node is lost or shuts down, has
   the old spec. In all other cases a new task has the service's present spec, even if its update
   is paused.
@@ -94,8 +94,8 @@ from manager.orchestration.tasks.slots import (
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
-from manager.state.lifecycle.first_starts import awaited_migration, keeps_old_release
 from manager.state.lifecycle.job_runs import awaited_run, updates_like_job
+from manager.state.lifecycle.migration_turns import awaited_migration, keeps_old_release
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
     ended_with_owner,
