@@ -3,12 +3,12 @@
 A stopping task is removed from DNS, virtual IPs and published ports at one store revision. It
 is drained once every node that could send it requests has applied that revision: nodes with
 another task on one of its networks, Traefik nodes, and all nodes if it has published ports.
-Disconnected nodes are skipped, unless they run Traefik and are not yet down. Each manager
-tracks its own agents' progress, and reads the others' from the store (`Applied`).
+`_awaits_reconnect` says when a disconnected node counts. Each manager tracks its own agents'
+progress, and reads the others' from the store (`Applied`).
 """
 
 from collections import deque
-from collections.abc import Container, Mapping
+from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from typing import TypeVar
 
@@ -20,12 +20,14 @@ from manager.dispatcher.assignments.network_assignments import (
 )
 from manager.ingress.backends import is_routed
 from manager.ingress.traefik_service import proxy_tasks
-from manager.state.serving import is_down
+from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.serving import is_down, is_last_to_stop
 from manager.state.view import View
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
-from shoal.model.objects import Applied, Service, Task
+from shoal.model.objects import Applied, Node, Service, Task
 from shoal.model.states import TaskState
 
 T = TypeVar("T")
@@ -166,6 +168,7 @@ class ConnectionDraining:
         done: list[TaskID] = []
         fresh = True
         heard = {n for n, by in holders.items() if by.manager != self._me or n in own_sessions}
+        absent = [node for node in view.nodes() if node.id not in heard and not is_down(node)]
         # Most stopping tasks have the same clients, so the nodes are not visited for each task.
         slowest_of = cache(partial(_slowest_session, own_sessions))
         newest_of = cache(partial(_newest_sessions, holders, self._me))
@@ -188,9 +191,9 @@ class ConnectionDraining:
                     continue  # without such sessions, no manager waits for this one's record
                 done.append(identity)
                 fresh = fresh and slowest.opened <= written.revision
-            elif not _has_disconnected_proxy(view, task, heard) and _is_drained_elsewhere(
-                view, identity, newest_of(possible_clients)
-            ):
+            elif _awaits_reconnect(view, task, possible_clients, absent):
+                continue
+            elif _is_drained_elsewhere(view, identity, newest_of(possible_clients)):
                 self._drained.add(identity)
                 to_notify.add(task.node_id or NodeID(""))
         same = fresh and set(done) <= set(written.tasks)
@@ -236,11 +239,23 @@ def _slowest_session(
     return OwnSession(min(s.applied for s in relevant), max(s.opened for s in relevant))
 
 
-def _has_disconnected_proxy(view: View, task: Task, heard: Container[NodeID]) -> bool:
-    """Whether a Traefik with a disconnected agent may still route to the task."""
-    running = (proxy for proxy in proxy_tasks(view) if proxy.status.state is TaskState.RUNNING)
-    nodes = (view.node(t.node_id) for t in running if t.node_id and t.node_id not in heard)
-    return any(node and not is_down(node) for node in nodes) and is_routed(view, task)
+def _awaits_reconnect(
+    view: View, task: Task, clients: frozenset[NodeID] | None, absent: Sequence[Node]
+) -> bool:
+    """Whether to wait for a disconnected node that is not down, as after a manager's restart.
+
+    Behind the ingress, where the wait is long, only a node with a Traefik counts. An app's
+    other tasks wait for any client, unless that would only prolong a gap.
+    """
+    nodes = [node for node in absent if clients is None or node.id in clients]
+    if nodes and is_routed(view, task):
+        running = (p for p in proxy_tasks(view) if p.status.state is TaskState.RUNNING)
+        return not {proxy.node_id for proxy in running}.isdisjoint(node.id for node in nodes)
+    return (
+        any(not is_restarting(view, node) for node in nodes)
+        and bool(app_of(task.service_spec.labels))
+        and not is_last_to_stop(view, task)
+    )
 
 
 def _is_stopping(task: Task) -> bool:

@@ -1,5 +1,6 @@
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.assignments.connection_draining import (
@@ -16,6 +17,7 @@ from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Applied, Task
 from shoal.model.spec.service import EndpointSpec, PortConfig
+from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
 from tests.unit.manager.dispatcher.assignments.test_networks import (
     N1,
@@ -199,6 +201,23 @@ def test_node_without_session_is_not_waited_for() -> None:
     cluster.stop()
     del cluster.mine[N2]
     del cluster.seats[N2]
+    assert cluster.look().nodes == {N1}
+
+
+@pytest.mark.parametrize("end", ["returns", "is down", "has the last replica"])
+def test_task_of_an_app_waits_for_a_node_that_is_about_to_reconnect(end: str) -> None:
+    cluster = Cluster()
+    spec = replace(cluster.task().service_spec, labels={APP_LABEL: "shop"})
+    cluster.view.put(replace(cluster.task(), service_spec=spec))
+    cluster.stop()
+    del cluster.mine[N2], cluster.seats[N2]
+    assert not cluster.look().nodes
+    if end == "returns":
+        cluster.seats[N2], cluster.mine[N2] = SessionHolder(M1, 60), OwnSession(60, 60)
+    elif end == "is down":
+        cluster.view.put(replace(node(N2), state=NodeState.DOWN))
+    else:
+        cluster.nodes.move("t2", TaskState.STARTING)
     assert cluster.look().nodes == {N1}
 
 
