@@ -4,6 +4,7 @@ The old pair of tasks serves until a sidecar has followed its owner. A sidecar t
 adds has no such pair, and no service at first, so its owner's new task stays starting instead.
 """
 
+from manager.orchestration.tasks.readiness import finished_run
 from manager.orchestration.tasks.update_rules import rolls_back
 from manager.state.rollout_order import order_of
 from manager.state.serving import is_wanted_and_running
@@ -11,7 +12,7 @@ from manager.state.sidecars import joined_tasks, tasks_to_join
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
-from shoal.model.defaults import Mode, mode_of, replicas_of, update_rule
+from shoal.model.defaults import Mode, is_job, mode_of, replicas_of, update_rule
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import UpdateOrder
@@ -49,6 +50,8 @@ def _is_missing(view: View, name: str, phase: Phase, owner: Task) -> bool:
     sidecar = view.service_named(name)
     if sidecar is None or phase in UNWRITTEN:
         return True
+    if phase is Phase.SUCCEEDED and (is_job(sidecar.spec) or finished_run(view, sidecar)):
+        return False  # it runs once, for example to set up routes
     tasks = [task for task in view.tasks_of_service(sidecar.id) if task.wanted]
     if not tasks:
         return mode_of(sidecar.spec) is Mode.GLOBAL or replicas_of(sidecar.spec) > 0

@@ -25,10 +25,10 @@ def gets_requests(view: View, task: Task) -> bool:
     """
     node = view.node(task.node_id) if task.node_id is not None else None
     runs = node is not None and not is_down(node) and is_wanted_and_running(task)
-    return runs and not _awaits_sidecars(view, task)
+    return runs and not awaits_sidecars(view, task)
 
 
-def _awaits_sidecars(view: View, task: Task) -> bool:
+def awaits_sidecars(view: View, task: Task) -> bool:
     """Whether the task's predecessor still serves, because the sidecars have not moved."""
     old = view.task(task.replaces) if task.replaces is not None else None
     if old is None or not is_wanted_and_running(old) or is_on_down_node(view, old):

@@ -14,7 +14,7 @@ from shoal.model.objects import Service, Task
 from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.stored_causes import CLOSED_PORTS, parse_cause
+from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
 
 
 def shares_namespaces(view: View, spec: ServiceSpec) -> bool:
@@ -159,6 +159,11 @@ def is_healthy(task: Task) -> bool:
 def is_blocked(task: Task) -> bool:
     """Whether the task cannot be scheduled for lack of a node or an IP address."""
     return task.status.state < TaskState.ASSIGNED and bool(task.status.err)
+
+
+def finds_no_node(task: Task) -> bool:
+    """Like `is_blocked`, but a task that only waits for another's stop is about to get one."""
+    return is_blocked(task) and parse_cause(task.status.err).kind is not Why.WAITS_FOR_TASK
 
 
 def _lasting_task(view: View, living: Sequence[Task]) -> Task:

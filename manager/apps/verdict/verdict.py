@@ -39,7 +39,8 @@ from manager.state.lifecycle.restarting_nodes import restarting_nodes
 from manager.state.lifecycle.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import awaited_silent_node
-from manager.state.serving import count_tasks
+from manager.state.serving import awaits_sidecars, count_tasks, is_wanted_and_starting
+from manager.state.sidecars import network_sidecars
 from manager.state.stop_times import stop_time
 from manager.state.view import View, creation_order
 from manager.state.writer_handover import grace_period_end
@@ -235,10 +236,17 @@ def _is_settled(
         return True
     if not tasks.is_ready or update_state(service) in (*IN_PROGRESS, *PAUSED):
         return False
+    if _old_task_serves(view, tasks):
+        return False
     if not (policy.monitors and tasks.running):
         return True
     starts = (min(task.reported_at, watch.ready_at or alarm.now) for task in tasks.running)
     return alarm.reached(max(starts) + _monitor_period(view, service, policy, alarm.now))
+
+
+def _old_task_serves(view: View, tasks: Readiness) -> bool:
+    """The update is complete before the sidecars have followed, but the requests move after."""
+    return any(awaits_sidecars(view, task) for task in tasks.running)
 
 
 def _monitor_period(view: View, service: Service, policy: Policy, now: datetime) -> timedelta:
@@ -285,6 +293,8 @@ def _wait(view: View, service: Service, tasks: Readiness, policy: Policy, alarm:
         return wait_for_start(view, task, limit) if is_long else Wait()
     if _awaits_exit(tasks, policy):
         return Wait("waiting for it to exit")
+    if _old_task_serves(view, tasks):
+        return Wait("waiting for its sidecars to be ready; the old task serves until then")
     if (
         tasks.is_ready
         and (monitor := _monitor_period(view, service, policy, alarm.now)) > QUIET
@@ -393,6 +403,10 @@ def _is_excused(
         return True
     if any(blocking_run(view, task) for task in tasks.coming):
         return True  # a person, or the host's silence, ends the wait
+    if _old_task_serves(view, tasks):
+        sidecars = network_sidecars(view, service.spec.name)
+        own = (task for sidecar in sidecars for task in view.tasks_of_service(sidecar.id))
+        return any(map(is_wanted_and_starting, own))  # a health check has its own timeout
     if (blocked := tasks.blocked) is None:
         return False
     if awaits_reboot(blocked) or parse_cause(blocked.status.err).kind is Why.VOLUME_HELD:
@@ -536,6 +550,10 @@ def _stall(
     if not alarm.expired(since, limit):
         return None
     seconds = f"{limit.total_seconds():.0f}"
+    if _old_task_serves(view, tasks):
+        return Trouble(
+            f"its old task still serves: its sidecars are not ready after {seconds} s"
+        )
     found = (
         blaming(view, tasks.coming[0]) if tasks.coming and not watch.crashes else watch.suspect
     )

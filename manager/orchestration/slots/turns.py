@@ -28,14 +28,13 @@ from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, s
 from manager.orchestration.tasks.update_rules import rule_of
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.serving import is_deployed_app
-from manager.state.sidecars import is_blocked, joined_tasks
+from manager.state.sidecars import finds_no_node, joined_tasks
 from manager.state.slot_marks import is_prepared_first
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import UpdateRule, is_job, update_rule
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import Why, parse_cause
 
 
 def pace_of(service: Service) -> UpdateRule:
@@ -116,7 +115,7 @@ class Turns:
                 limit = rule.delay
             case _:
                 return False
-        if task.replaces is None or _finds_no_node(task) or _keeps_failing(slot, task):
+        if task.replaces is None or finds_no_node(task) or _keeps_failing(slot, task):
             return False
         since = last_change_of(task, make.now)
         if isinstance(slot, Steady):  # a later change, such as a mark, begins no new delay
@@ -130,11 +129,6 @@ class Turns:
             held.desired_state is TaskState.READY and held.id not in self._watched
             for held in (task, *owners)
         )
-
-
-def _finds_no_node(task: Task) -> bool:
-    """A task that only waits until another has released its volume is about to get one."""
-    return is_blocked(task) and parse_cause(task.status.err).kind is not Why.WAITS_FOR_TASK
 
 
 def _keeps_failing(slot: Slot, task: Task) -> bool:

@@ -1,7 +1,7 @@
 """Decides when a sidecar is replaced to follow its owner's new task. Pure."""
 
 from manager.state.sidecars import (
-    is_blocked,
+    finds_no_node,
     is_healthy,
     is_living,
     joined_tasks,
@@ -86,7 +86,7 @@ def is_kept_for_owner(view: View, task: Task) -> bool:
 
 def _has_outcome(successor: Task) -> bool:
     if successor.wanted:
-        return successor.status.state is TaskState.RUNNING or is_blocked(successor)
+        return successor.status.state is TaskState.RUNNING or finds_no_node(successor)
     return successor.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
 
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
+from manager.ingress.handover import possible_specs
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
 from manager.state.lifecycle.dependencies import stored_dependencies
@@ -148,8 +149,12 @@ class AppChange:
         }
 
     def route_takers(self, giver: ServiceStep) -> set[str]:
-        """Return the services whose routes may get a service's requests after the change."""
-        given = self._hosts_of(giver.before.spec) if giver.before else set()
+        """Return the services whose routes may get a service's requests after the change.
+
+        That includes the routes which it keeps because an earlier move has not ended.
+        """
+        specs = possible_specs(self.view, giver.before) if giver.before else ()
+        given = {host for spec in specs for host in self._hosts_of(spec)}
         return {
             name
             for name, hosts in (self._new_hosts.items() if given else ())

@@ -57,6 +57,8 @@ class Outage:
         if self.reply.missed is not None:
             return self.reply.missed.service
         path = self.before.path
+        if any(run.service == self.reply.name for run in path):
+            return self.reply.name  # a new proxy in front of it makes the path longer
         return path[min(len(self.reply.path), len(path) - 1)].service
 
     @property

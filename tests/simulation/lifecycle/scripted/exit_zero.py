@@ -9,6 +9,7 @@ from tests.simulation.lifecycle.project import (
     API,
     COMPLETED,
     DATABASE,
+    JOB,
     MIGRATION,
     STARTED,
     behind_proxy,
@@ -123,3 +124,16 @@ async def url_that_a_failed_move_has_kept_answers_500(owner: Owner) -> None:
     await owner.deploy(SITE)
     await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.CRASHES))
     await owner.deploy(behind_proxy(SITE, "web", "edge", flaw=Flaw.ERRORS))
+
+
+@history()
+async def release_leaves_out_a_sidecar_that_starts_slowly(owner: Owner) -> None:
+    await owner.deploy(changed(with_sidecar(SITE, "web"), "side", start=15))
+    await asyncio.sleep(20)
+    await owner.deploy(released(SITE, "web"))
+
+
+@history()
+async def release_adds_a_sidecar_that_runs_once(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    await owner.deploy({**released(SITE, "web"), "routes": replace(JOB, owner="web")})

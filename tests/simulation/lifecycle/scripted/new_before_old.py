@@ -236,3 +236,22 @@ async def deploy_comes_while_a_client_joins_its_backends_new_network(owner: Owne
     owner.meanwhile(owner.deploy(file := moved_to_network(file, "api", "back"), "--no-canary"))
     await asyncio.sleep(8)
     await owner.deploy({**file, "worker": WORKER})
+
+
+@history()
+async def sidecar_is_updated_while_it_follows_its_owner(owner: Owner) -> None:
+    await owner.deploy(file := changed(with_sidecar(SHOP, "api"), "side", start=12))
+    await asyncio.sleep(20)
+    first = owner.meanwhile(owner.deploy(file := released(file, "api")))
+    await asyncio.sleep(4)
+    await owner.deploy(released(file, "side"))
+    await first
+
+
+@history()
+async def proxy_that_has_never_worked_gets_a_backend_that_crashes(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = behind_proxy(SITE, "web", "edge")
+    await owner.deploy(changed(file, "edge", flaw=Flaw.CRASHES))
+    cache = replace(API, has_check=False, flaw=Flaw.CRASHES, start=3)
+    await owner.deploy(with_backend(released(file, "edge"), "edge", "cache", cache))
