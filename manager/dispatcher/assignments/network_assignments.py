@@ -238,10 +238,11 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
     match event.object:
         case Network():
             return (event.object.id,)
-        case Task():
+        case Task() as task:
             if _visible_of_task(before) == _visible_of_task(after):
                 return ()
-            return {*_networks_of_task(before), *_networks_of_task(after)}
+            tasks = (before, after, *_waiting_successors(view, task))
+            return {network for own in tasks for network in _networks_of_task(own)}
         case Service():
             sides = (side for side in (before, after) if isinstance(side, Service))
             owners = (view.service_named(network_owner(side.spec)) for side in sides)
@@ -260,6 +261,13 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
             return _networks_of_service(view.service(ServiceID(event.object.id.split("/")[1])))
         case _:
             return ()
+
+
+def _waiting_successors(view: View, task: Task) -> list[Task]:
+    """The new task of a sidecar's owner serves once the old one stops, on all its networks."""
+    has_sidecars = view.sidecars_of(task.service_spec.name)
+    others = view.tasks_of_service(task.service_id) if has_sidecars else ()
+    return [other for other in others if other.replaces == task.id]
 
 
 def _networks_of_app(view: View, app: str) -> set[NetworkID]:

@@ -137,3 +137,12 @@ async def release_leaves_out_a_sidecar_that_starts_slowly(owner: Owner) -> None:
 async def release_adds_a_sidecar_that_runs_once(owner: Owner) -> None:
     await owner.deploy(SITE)
     await owner.deploy({**released(SITE, "web"), "routes": replace(JOB, owner="web")})
+
+
+@history()
+async def owner_of_a_slow_sidecar_joins_another_network(owner: Owner) -> None:
+    file = changed(with_sidecar(SHOP, "api"), "side", start=10)
+    await owner.deploy(file)
+    await asyncio.sleep(10)
+    await owner.deploy(changed(file, "api", networks=("default", "back")))
+    owner.world.must_rest = True
