@@ -33,18 +33,8 @@ def _at_once(story: Story, jobs: list[Run]) -> Iterator[Failure]:
                 recent = story.changes(second.began - AFTERWARDS, second.began)
                 is_replaced = any(command.verb in (*RELEASES, "restart") for command in recent)
                 if is_replaced and first.ended < second.began + AFTERWARDS:
-                    if not _is_known_as_job(story, first.service, second.began):
-                        continue  # it is updated start-first, as a server must be
                     kind = "job-starts-while-old-run-stops"
                 yield Failure(4, kind, second.began, f"{second} starts beside {first}")
-
-
-def _is_known_as_job(story: Story, name: str, time: float) -> bool:
-    """Whether a file has said so, or a run without a restart policy has exited with 0."""
-    waits = (s.depends_on.get(name) for file in story.files(time) for s in file.values())
-    has_finished = any(_meets(run, COMPLETED, time) for run in story.runs_of(name))
-    is_converted = has_finished and story.ever(name, time, lambda service: not service.restart)
-    return COMPLETED in waits or is_converted or story.ever(name, time, lambda s: s.is_cron)
 
 
 def _each_minute(story: Story, jobs: list[Run]) -> Iterator[Failure]:
