@@ -104,7 +104,7 @@ def damaged_photo(laptop):
 def test_copy_that_breaks_off_fails_and_leaves_no_short_file(laptop, tmp_path):
     with damaged_photo(laptop):
         refusal = laptop.refusal("cp", "--backup", "latest", "photos:/2026/photo", tmp_path)
-    assert "choose another backup" in refusal or "restic dump failed" in refusal
+    assert "restic dump failed" in refusal
     assert os.listdir(tmp_path) == []
 
 

@@ -2,8 +2,8 @@
 
 import asyncio
 import posixpath
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from urllib.parse import quote
 
 import msgspec
@@ -15,14 +15,15 @@ from manager.api.backups.leader_check import check_leader
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_download
 from manager.backup.browsing import choice
-from manager.backup.browsing.backup_tree import BackupTree
+from manager.backup.browsing.backup_tree import BackupTree, Download
 from manager.backup.browsing.rights import check_reader
 from manager.backup.volumes.catalog import saved_of_app
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.selection import check_app_name
-from shoal.common.engine_http.call import Call
+from shoal.common.engine_http import frames
+from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
-from shoal.model.api.backup_files import ORIGIN, BackupListing
+from shoal.model.api.backup_files import ORIGIN, BackupListing, BackupOrigin
 from shoal.model.api.routes import shoal_routes
 from shoal.model.backups.backup_path import BackupPath
 from shoal.model.backups.volume_backups import DUMP
@@ -68,18 +69,13 @@ class BackupFileHandlers:
     @handles(shoal_routes.APP_BACKUP_ARCHIVE)
     async def download(self, call: Call) -> web.StreamResponse:
         wanted = _wanted(call)
+        if call.flag("raw") and call.flag("framed"):
+            raise InvalidArgument("only an archive can be framed", field="framed")
         if (relayed := await self._relay(call)) is not None:
             return relayed
         async with self._opened(call.parts["app"], wanted, "read-files") as (tree, path):
             name = posixpath.basename(choice.normalized(wanted.path)) or tree.origin.volume
-            download = await tree.download(path, name)
-            headers = {
-                ORIGIN: quote(msgspec.json.encode(tree.origin)),
-                CONTENT_SIZE: str(download.size),
-            }
-            if call.flag("raw"):
-                return await _send(call, download.content(), headers, download.size)
-            return await _send(call, download.archive(), headers)
+            return await _Sender(call, tree.origin, await tree.download(path, name)).send()
 
     async def _relay(self, call: Call) -> web.StreamResponse | None:
         await self._backend.read(call)
@@ -132,23 +128,46 @@ def _wanted(call: Call) -> BackupPath:
     return wanted
 
 
-async def _send(
-    call: Call,
-    chunks: AsyncGenerator[bytes, None],
-    headers: Mapping[str, str],
-    length: int | None = None,
-) -> web.StreamResponse:
-    """An error before the first chunk is the response; a later one breaks the connection."""
-    async with aclosing(chunks):
-        chunk: bytes | None = await anext(chunks)
-        kind = "application/x-tar" if length is None else "application/octet-stream"
-        stream = await call.stream(kind, headers, length=length)
+class _Sender:
+    """Sends a download. The response begins with its first bytes.
+
+    A later error is the last frame of a `framed` response, and breaks the connection of others.
+    """
+
+    def __init__(self, call: Call, origin: BackupOrigin, download: Download) -> None:
+        self._call = call
+        self._download = download
+        self._is_raw, self._is_framed = call.flag("raw"), call.flag("framed")
+        self._headers = {
+            ORIGIN: quote(msgspec.json.encode(origin)),
+            CONTENT_SIZE: str(download.size),
+        }
+        self._stream: Stream | None = None
+
+    async def send(self) -> web.StreamResponse:
+        download = self._download
         try:
-            while chunk is not None:
-                async with asyncio.timeout(_UNREAD_SECONDS):
-                    await stream.write(chunk)
-                chunk = await anext(chunks, None)
+            await (download.write_content if self._is_raw else download.write_archive)(
+                self._write
+            )
         except ClusterError as error:
+            if self._stream is None:
+                raise
             _log.warning("download from a backup failed", reason=str(error))
-            raise
-    return stream.response
+            if not self._is_framed:
+                raise
+            await self._write(str(error).encode(errors="replace"), frames.SYSTEM_ERROR)
+        return (await self._begun()).response
+
+    async def _write(self, data: bytes | memoryview, kind: int = frames.STDOUT) -> None:
+        stream = await self._begun()
+        async with asyncio.timeout(_UNREAD_SECONDS):
+            await stream.write(frames.frame(kind, bytes(data)) if self._is_framed else data)
+
+    async def _begun(self) -> Stream:
+        if self._stream is None:
+            kind, length = frames.MULTIPLEXED if self._is_framed else "application/x-tar", None
+            if self._is_raw:
+                kind, length = "application/octet-stream", self._download.size
+            self._stream = await self._call.stream(kind, self._headers, length=length)
+        return self._stream

@@ -6,11 +6,10 @@ the volume's other files, which are a second snapshot, in a directory beside it.
 
 import posixpath
 import tarfile
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from manager.backup.browsing.snapshot_files import SnapshotPath, Survey
+from manager.backup.browsing.snapshot_files import SnapshotPath, Survey, Write
 from manager.backup.storage.repository import Repository
 from shoal.common.backup.restic import Snapshot, latest_other_files
 from shoal.model.api.backup_files import OTHER_FILES_FOLDER, BackupFile, BackupOrigin
@@ -38,23 +37,25 @@ class Download(NamedTuple):
         """The bytes in its files."""
         return sum(part.survey.size for part in self.parts)
 
-    def content(self) -> AsyncGenerator[bytes, None]:
+    async def write_content(self, write: Write) -> None:
         source, survey, _ = self.parts[0]
         if self.root or survey.kind != "file":
             raise InvalidArgument("a directory can be read only as an archive", field="raw")
-        return source.content(survey)
+        await source.write_content(survey, write)
 
-    async def archive(self) -> AsyncGenerator[bytes, None]:
-        """Yield a tar archive in large chunks. It gets its end only if it is complete."""
+    async def write_archive(self, write: Write) -> None:
+        """Write a tar archive in large chunks. It gets its end only if it is complete."""
         data = bytearray(self.root)
+
+        async def collect(piece: bytes | memoryview) -> None:
+            data.extend(piece)
+            if len(data) >= _CHUNK_BYTES:
+                await write(bytes(data))
+                data.clear()
+
         for source, survey, name in self.parts:
-            async with aclosing(source.archive(survey, name)) as pieces:
-                async for piece in pieces:
-                    data += piece
-                    if len(data) >= _CHUNK_BYTES:
-                        yield bytes(data)
-                        data.clear()
-        yield bytes(data) + _END_OF_ARCHIVE
+            await source.write_entries(survey, name, collect)
+        await write(bytes(data) + _END_OF_ARCHIVE)
 
 
 class BackupTree:

@@ -73,6 +73,8 @@ def locate(view: View, app: str, wanted: BackupPath, repositories: Sequence[str]
     own = {target.name for target in targets_of(view, app)}
     for volume, copy in _readings(wanted.volume):
         if named := [name for name in repositories if is_same_volume(volume, app, name)]:
+            if volume in named and (volume in own or wanted.snapshot):
+                return Location(volume, copy, path)
             return Location(max(named, key=lambda name: (name in own, len(name))), copy, path)
     if len({mount.volume.name for mount in mounts}) == 1:
         return Location(mounts[0].volume.name, replica, path, needs_dump=True)
@@ -139,7 +141,8 @@ def choose(
         for entry, name in zip(copies, names, strict=True)
         if location.copy in ("", name, entry.node)
     )
-    if (chosen := next(matching, None)) is None:
+    newest = max(copies, key=lambda entry: entry.taken_at).run
+    if (chosen := min(matching, key=lambda entry: entry.run != newest, default=None)) is None:
         raise NotFound(
             f"this backup of volume {location.repository} has no copy {location.copy[:80]!r},"
             f" only {first_names(names, 10)}"

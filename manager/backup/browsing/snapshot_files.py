@@ -1,8 +1,12 @@
-"""Lists and reads a path in one snapshot, with `restic ls` and `restic dump`."""
+"""Lists and reads a path in one snapshot, with `restic ls` and `restic dump`.
+
+Content goes to a function instead of being yielded: restic runs in task groups, which a
+generator must not leave open while its reader waits for a client.
+"""
 
 import posixpath
 import tarfile
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from datetime import datetime
 from typing import NamedTuple
@@ -14,6 +18,8 @@ from manager.backup.storage.repository import Repository
 from shoal.common.aio.pacing import Pace
 from shoal.model.api.backup_files import BackupFile, FileKind
 from shoal.model.errors import FailedPrecondition
+
+Write = Callable[[bytes | memoryview], Awaitable[None]]
 
 _KINDS: dict[str, FileKind] = {"file": "file", "dir": "directory", "symlink": "symlink"}
 _PERMISSIONS = 0o777
@@ -105,33 +111,30 @@ class SnapshotPath(NamedTuple):
                         yield line
                 await pace.pause()
 
-    async def content(self, survey: Survey) -> AsyncGenerator[bytes, None]:
-        """Yield a file's bytes. The last ones follow only once restic has succeeded."""
+    async def write_content(self, survey: Survey, write: Write) -> None:
+        """Write a file's bytes. The last ones follow only once restic has succeeded."""
         size, held = 0, b""
         async with self.repository.dump(self.snapshot, self.path) as chunks:
             async for chunk in chunks:
                 if (size := size + len(chunk)) > survey.size:
                     break
                 if held:
-                    yield held
+                    await write(held)
                 held = chunk
         if size != survey.size:
             raise self._incomplete()
-        yield held
+        await write(held)
 
-    async def archive(self, survey: Survey, name: str) -> AsyncGenerator[bytes, None]:
-        """Yield the path as tar entries named `name`, without the end of an archive."""
-        yield _header(survey, name)
-        is_file = survey.kind == "file"
-        async with aclosing(
-            self.content(survey) if is_file else self._below(survey, name)
-        ) as pieces:
-            async for piece in pieces:
-                yield piece
-        if is_file:
-            yield bytes(-survey.size % tarfile.BLOCKSIZE)
+    async def write_entries(self, survey: Survey, name: str, write: Write) -> None:
+        """Write the path as tar entries named `name`, without the end of an archive."""
+        await write(_header(survey, name))
+        if survey.kind == "file":
+            await self.write_content(survey, write)
+            await write(bytes(-survey.size % tarfile.BLOCKSIZE))
+        else:
+            await self._write_below(survey, name, write)
 
-    async def _below(self, survey: Survey, name: str) -> AsyncGenerator[bytes, None]:
+    async def _write_below(self, survey: Survey, name: str, write: Write) -> None:
         """`restic dump` exits with 0 after a directory that it cannot read, so count them."""
         entries = size = 0
         async with self.repository.dump(self.snapshot, self.path) as chunks:
@@ -144,9 +147,9 @@ class SnapshotPath(NamedTuple):
                     raise FailedPrecondition(f"restic's archive of {self.path} has {path!r}")
                 entries, size = entries + 1, size + entry.size
                 entry.name = name + path.removeprefix(self.path)
-                yield entry.tobuf(encoding="utf-8")
+                await write(entry.tobuf(encoding="utf-8"))
                 async for piece in archive.content(entry):
-                    yield bytes(piece)
+                    await write(piece)
         if entries < survey.entries or size != survey.size:
             raise self._incomplete()
 

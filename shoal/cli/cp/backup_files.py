@@ -1,6 +1,7 @@
 """Copies from the backup of a volume, and names a path in one."""
 
 import argparse
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from urllib.parse import unquote
 
@@ -14,6 +15,8 @@ from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import reminding
 from shoal.cli.cp.receiving import destination_of, receive
 from shoal.common.clock import SystemClock
+from shoal.common.engine_http.frames import SYSTEM_ERROR
+from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.backup_files import ORIGIN, BackupOrigin
 from shoal.model.api.routes.shoal_routes import APP_BACKUP_ARCHIVE
 from shoal.model.backups.backup_path import BackupPath
@@ -84,19 +87,30 @@ async def copy_from_backup(client: Client, arguments: argparse.Namespace) -> Non
     app, query = await backup_query(client, arguments, source.service, source.path)
     async with AsyncExitStack() as stack:
         with reminding("Still reading the backup's directories"):
-            download = client.download(APP_BACKUP_ARCHIVE.path(app=app), query=query)
+            download = client.download(
+                APP_BACKUP_ARCHIVE.path(app=app), query=query | {"framed": "1"}
+            )
             response = await stack.enter_async_context(download)
         announce(
             msgspec.json.decode(unquote(response.headers[ORIGIN.lower()]), type=BackupOrigin)
         )
         meter = CopyMeter(int(response.headers[CONTENT_SIZE.lower()]))
         try:
-            place = await receive(response.body, source.path, destination, meter)
+            place = await receive(_archive(response.body), source.path, destination, meter)
         except Unavailable as error:
             raise Unavailable(
                 f"the copy is incomplete: {error}. Run the command again. If it fails at the"
-                " same point, choose another backup; an admin finds the reason in the leader's"
-                " log"
+                " same point, choose another backup"
             ) from error
     if place:
         say(f"Copied from the backup to {place.path}")
+
+
+async def _archive(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the content of a response's frames, and raise the error that one reports."""
+    frames = LineSplitter(terminal=False)
+    async for chunk in body:
+        for kind, data in frames.feed(chunk):
+            if kind == SYSTEM_ERROR:
+                raise Unavailable(data.decode(errors="replace"))
+            yield data

@@ -23,28 +23,35 @@ def pack(
 
     `skip` gets the paths of sockets, devices and named pipes, and `count` the bytes of content.
     """
-    links: dict[tuple[int, int], str] = {}
     data = bytearray()  # small files are sent together
+    try:
+        for piece in _entries(source, name, skip, count):
+            data += piece
+            if len(data) >= _CHUNK:
+                yield _take(data)
+    except FailedPrecondition:
+        if data:  # else the node would lack the end of the previous file
+            yield _take(data)
+        raise
+    yield _take(data) + END_OF_ARCHIVE
+
+
+def _entries(
+    source: str, name: str, skip: Callable[[str], None], count: Callable[[int], None]
+) -> Iterator[bytes]:
+    links: dict[tuple[int, int], str] = {}
     path = source
     try:
         for path, inner, status in _walk(source, name):
             if (member := _member(path, inner, status, links)) is None:
                 skip(path)
             elif member.isreg():
-                for piece in _file(path, member, count):
-                    data += piece
-                    if len(data) >= _CHUNK:
-                        yield _take(data)
+                yield from _file(path, member, count)
             elif inner:
-                data += member.tobuf()
-            if len(data) >= _CHUNK:
-                yield _take(data)
+                yield member.tobuf()
     except OSError as error:
-        if data:  # else the node would lack the end of the previous file
-            yield _take(data)
         failed = error.filename or path
         raise FailedPrecondition(f"cannot read {failed}: {error.strerror}") from error
-    yield _take(data) + END_OF_ARCHIVE
 
 
 def _take(data: bytearray) -> bytes:

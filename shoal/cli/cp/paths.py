@@ -39,6 +39,8 @@ class Destination(NamedTuple):
 
     def place_of(self, source: str, *, is_directory: bool) -> Place:
         if self.kind == "directory":
+            if not is_directory and not source_name(source):
+                raise InvalidArgument(f"{source} is not a directory")
             return Place(self.path, source_name(source))
         if is_directory and self.kind == "file":
             raise InvalidArgument(

@@ -5,6 +5,9 @@
 
 Both take the fields of `BackupPath` as query parameters. An archive's first entry is the
 requested file or directory, and its response has a `BackupOrigin` in a header.
+
+With `framed=1`, the archive comes in the frames of Docker's multiplexed stream, so that a last
+frame can say why it is incomplete. Without it, such a failure breaks the connection.
 """
 
 from datetime import datetime

@@ -1,5 +1,6 @@
 """Single files are read from a volume's backup with the real restic."""
 
+import asyncio
 import io
 import os
 import random
@@ -72,7 +73,12 @@ async def tree_of(work: Path, kind: str):
 
 
 async def members(download) -> dict[str, bytes | str | None]:
-    data = b"".join([chunk async for chunk in download.archive()])
+    data = bytearray()
+
+    async def write(chunk):
+        data.extend(chunk)
+
+    await download.write_archive(write)
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
         return {
             m.name: archive.extractfile(m).read() if m.isreg() else m.linkname or None
@@ -117,6 +123,25 @@ async def test_symlink_is_neither_read_nor_followed(prepared):
             await tree.download("/-d*/link", "link")
         with pytest.raises(NotFound):
             await tree.download("/-d*/link/note", "note")
+
+
+@pytest.mark.parametrize("path", ["/-d*", "/-d*/photo"])
+async def test_client_that_leaves_ends_restic_without_another_error(prepared, path):
+    async def write(_chunk):
+        assert children() - before
+        sending.cancel()
+        await asyncio.Event().wait()
+
+    def children():
+        lists = Path("/proc/self/task").glob("*/children")
+        return {pid for found in lists for pid in found.read_text().split()}
+
+    before = children()
+    async with tree_of(prepared, "files") as tree:
+        download = await tree.download(path, "copy")
+        async with asyncio.TaskGroup() as group:
+            sending = group.create_task(download.write_archive(write))
+    assert (sending.cancelled(), children() - before) == (True, set())
 
 
 async def test_damaged_data_fails_only_the_copies_that_need_it(prepared, tmp_path):

@@ -104,3 +104,25 @@ def test_path_in_a_databases_mount_is_one_of_its_other_files():
 def test_invalid_request_is_refused(wanted):
     with pytest.raises(InvalidArgument):
         choice.check_request(wanted)
+
+
+def test_newest_backup_is_not_the_last_one_of_a_copy_that_is_gone():
+    history = [saved(1, "@gone"), saved(9, "@w2"), saved(9, "@w3")]
+    _, origin = choice.choose("shop", BackupPath(), Location("shop_web", "", "/"), history)
+    assert (origin.snapshot, origin.other_copies) == ("9-@w2", ("gone", "w3"))
+
+
+@simulated
+async def test_exact_name_of_a_volume_comes_before_its_short_form(apps):
+    project = app_with("data", "old")
+    project["volumes"]["old"] = {"name": "data"}
+    await apps.deploy(project)
+
+    def repository(app, **wanted):
+        names = ["data", f"{app}_data"]
+        return choice.locate(apps.memory, app, BackupPath(**wanted), names).repository
+
+    assert repository("shop", volume="data") == "data"
+    assert repository("shop", volume="shop_data") == "shop_data"
+    assert repository("removed", volume="data") == "removed_data"
+    assert repository("removed", volume="data", snapshot="1-1") == "data"

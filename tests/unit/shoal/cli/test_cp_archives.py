@@ -5,6 +5,7 @@ import os
 import tarfile
 import tracemalloc
 from tarfile import DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
+from unittest import mock
 
 import pytest
 
@@ -180,3 +181,26 @@ def test_counted_bytes_add_up_to_the_announced_size(tmp_path):
     destination = local_destination(str(tmp_path / "out"))
     unpack(io.BytesIO(data), "/d", destination, pytest.fail, unpacked.append)
     assert sum(packed) == sum(unpacked) == content_size(str(source)) == 600_001
+
+
+def test_file_that_shrinks_does_not_cut_off_the_one_before_it(tmp_path):
+    for name in ("a", "b"):
+        (tmp_path / name).write_bytes(bytes(300_000))
+    first, second = (tmp_path / name for name in os.listdir(tmp_path))
+    second.write_bytes(b"log")
+    real_open, sent = open, io.BytesIO()
+
+    def truncating(path, mode):
+        if path == str(second):
+            os.truncate(path, 0)
+        return real_open(path, mode)
+
+    with mock.patch("builtins.open", truncating), pytest.raises(ClusterError, match="shorter"):
+        sent.writelines(pack(str(tmp_path), "", pytest.fail))
+    with tarfile.open(fileobj=io.BytesIO(sent.getvalue())) as received:
+        assert received.extractfile(first.name).read() == bytes(300_000)
+
+
+def test_content_of_a_file_is_refused_as_that_of_a_directory(tmp_path):
+    with pytest.raises(ClusterError, match=r"/d/\. is not a directory"):
+        unpack_into(tmp_path, archive(("d", REGTYPE)), "/d/.")

@@ -10,6 +10,7 @@ import pytest
 
 from shoal.cli.cp import command
 from shoal.cli.cp.packing import pack
+from shoal.common.engine_http.frames import STDOUT, SYSTEM_ERROR, frame
 from shoal.model.api.backup_files import ORIGIN, BackupOrigin
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.volumes.copy_progress import CONTENT_SIZE
@@ -23,8 +24,9 @@ SAVED = BackupOrigin(
 class Manager:
     url = "ssh://m1"
 
-    def __init__(self, archive=b"", release="0.7.0", breaks_at=None):
+    def __init__(self, archive=b"", release="0.7.0", breaks_at=None, reason=b""):
         self._archive, self._release, self._breaks_at = archive, release, breaks_at
+        self._reason = reason
 
     async def get(self, route, kind):
         return SimpleNamespace(release=self._release)
@@ -32,8 +34,10 @@ class Manager:
     @asynccontextmanager
     async def download(self, route, query):
         async def chunks():
-            yield self._archive[: self._breaks_at]
-            if self._breaks_at:
+            yield frame(STDOUT, self._archive[: self._breaks_at])
+            if self._reason:
+                yield frame(SYSTEM_ERROR, self._reason)
+            elif self._breaks_at:
                 raise Unavailable("lost the connection")
 
         headers = {ORIGIN.lower(): quote(msgspec.json.encode(SAVED)), CONTENT_SIZE.lower(): "1"}
@@ -76,6 +80,13 @@ async def test_broken_stream_fails_and_leaves_no_short_file(archive, tmp_path):
 async def test_stream_that_breaks_after_a_whole_file_fails_too(archive):
     with pytest.raises(Unavailable, match="the copy is incomplete"):
         await copy(Manager(archive, breaks_at=-1024), "shop/v:/note", ".")
+
+
+@pytest.mark.parametrize("breaks_at", [100_000, -1024])
+async def test_failure_on_the_leader_is_reported_with_its_reason(archive, breaks_at):
+    manager = Manager(archive, breaks_at=breaks_at, reason=b"a pack is damaged")
+    with pytest.raises(Unavailable, match="incomplete: a pack is damaged"):
+        await copy(manager, "shop/v:/note", ".")
 
 
 async def test_older_manager_is_refused():

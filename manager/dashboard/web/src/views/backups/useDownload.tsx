@@ -37,7 +37,9 @@ async function read({ route, name, abort, counted }: Transfer): Promise<Blob> {
     },
   });
   return new Response(response.body!.pipeThrough(counter)).blob().catch(() => {
-    throw new Error(`The download of ${name} was interrupted, and nothing was saved. Try again.`);
+    throw new Error(
+      `The download of ${name} was interrupted, and nothing was saved. Try again, or use this command, which reports the reason:`,
+    );
   });
 }
 
