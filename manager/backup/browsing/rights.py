@@ -1,9 +1,11 @@
 """Checks that a caller may read a volume's backup: restore it, and copy from its service."""
 
+from msgspec.structs import replace
+
 from manager.backup.volume_restore.rights import check_caller
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.node_volumes import NodeVolumes
-from manager.backup.volumes.restore_targets import placed, targets_of
+from manager.backup.volumes.restore_targets import NOWHERE, is_homeless, restored_as, targets_of
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited
@@ -23,4 +25,6 @@ async def check_reader(
             " admin can read its backups"
         ).with_code(ErrorCode.NEEDS_ADMIN)
     target = next((target for target in mounted if target.copy == saved.copy), mounted[0])
-    await check_caller(view, list(placed(view, [(saved, target)], "")), nodes, checks)
+    if is_homeless(view, target):
+        target = replace(target, node_id=NOWHERE)
+    await check_caller(view, [restored_as(saved, target)], nodes, checks)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.restore_targets import NOWHERE
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View
@@ -53,9 +54,10 @@ async def check_own(
     """Refuse volumes that belong to, or are mounted by, an app that the caller may not use."""
     for volume in volumes:
         apps = {app_of(spec.labels) for spec in specs_using(view, volume.volume)}
-        use = await nodes.use(volume.node_id, volume.hostname, volume.volume)
-        if use.exists and (app_of(use.labels) or not apps):
-            apps.add(app_of(use.labels))
+        if volume.node_id != NOWHERE:
+            use = await nodes.use(volume.node_id, volume.hostname, volume.volume)
+            if use.exists and (app_of(use.labels) or not apps):
+                apps.add(app_of(use.labels))
         if not all(map(caller_sees, apps)):
             raise PermissionDenied(
                 f"volume {volume.name} is also used outside of your apps: ask an admin"

@@ -88,6 +88,21 @@ def is_homeless(view: View, volume: AppVolume) -> bool:
     return is_lost(view.node(volume.node_id))
 
 
+def restored_as(saved: Saved, target: AppVolume) -> RestoredVolume:
+    return RestoredVolume(
+        repository=saved.repository,
+        snapshot=saved.snapshot,
+        taken_at=saved.taken_at,
+        method=saved.method,
+        size=saved.size,
+        name=target.name,
+        copy=target.copy,
+        volume=target.volume,
+        node_id=target.node_id,
+        hostname=target.hostname,
+    )
+
+
 def placed(
     view: View,
     pairs: Sequence[tuple[Saved, AppVolume]],
@@ -102,18 +117,7 @@ def placed(
     nodes: dict[NodeID, Node] = {}
     taken = {(c.volume, c.node_id) for c in view.all_keyed(VolumeClaim)}
     for saved, target in pairs:
-        restored = RestoredVolume(
-            repository=saved.repository,
-            snapshot=saved.snapshot,
-            taken_at=saved.taken_at,
-            method=saved.method,
-            size=saved.size,
-            name=target.name,
-            copy=target.copy,
-            volume=target.volume,
-            node_id=target.node_id,
-            hostname=target.hostname,
-        )
+        restored = restored_as(saved, target)
         if is_homeless(view, target):
             if target.node_id not in nodes:
                 group = [other for _, other in pairs if other.node_id == target.node_id]
