@@ -53,7 +53,8 @@ def test_task_that_fails_beside_the_old_one_gets_the_hint(fault):
 def test_hint_leaves_the_failure_action_that_the_user_chose():
     own = {"deploy": {"update_config": {"order": "start-first"}}}
     outcome = outcome_of(exits(Why.EXITED("1")), **own)
-    assert outcome.endswith("set deploy: {update_config: {order: stop-first}}")
+    hint = outcome.splitlines()[1]
+    assert hint.endswith("set deploy: {update_config: {order: stop-first}}")
 
 
 @pytest.mark.parametrize(
