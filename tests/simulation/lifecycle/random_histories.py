@@ -105,6 +105,8 @@ def _first_file(rng: random.Random) -> File:
         return rng.random() < chance
 
     web = replace(WEB, has_check=maybe(0.4), replicas=rng.choice((1, 1, 2)))
+    if maybe(0.15):
+        web = replace(web, memory=rng.choice((2, 5)), replicas=1)
     file: File = {"web": replace(web, published=8000 * maybe(0.3))}
     if maybe(0.15):
         file = changed(file, "web", volume="uploads", replicas=1, work=2 * maybe(0.5))
@@ -167,14 +169,14 @@ class _Writer:
             return self._deploy()
         name = rng.choice([n for n, s in self.sound.items() if s.kind is not Kind.JOB])
         steps: list[Callable[[], Step]] = [owner.rollback] * (4 if self._number > 1 else 1)
-        steps += [owner.restart, partial(owner.restart, name), owner.stop]
+        steps += [owner.restart, partial(owner.restart, name), owner.stop, owner.start]
         steps += [partial(owner.set_variable, name, len(story.commands))] * 2
         steps += [
             owner.restore,
             owner.restore,
             partial(owner.restore, "--no-backup"),
         ] * has_backup
-        if not self.sound[name].volume and not self.sound[name].owner:
+        if not (self.sound[name].volume or self.sound[name].owner or self.sound[name].memory):
             steps.append(partial(owner.scale, name, rng.randint(1, 3)))
         if len(owner.world.hosts) > 1 and not story.closed_nodes(now, now):
             node = rng.choice(list(owner.world.hosts))
@@ -259,9 +261,14 @@ class _Writer:
             yield project.behind_proxy(file, name, f"edge{number}")
         if service.domain:
             yield changed(file, name, domain=f"www{number}.test")
+        if service.domain:
+            yield changed(file, name, published=0 if service.published else 9000 + number)
         if service.volume or has_sidecar:
             return
-        yield changed(file, name, replicas=rng.choice((0, 1, 2, 2)))
+        if not any(other.memory for other in file.values()):
+            yield changed(file, name, memory=rng.choice((2, 5)), replicas=1)
+        if not service.memory:
+            yield changed(file, name, replicas=rng.choice((0, 1, 2, 2)))
         nodes = sorted(self._owner.world.hosts.keys() - self._owner.story.removed_nodes())
         yield changed(file, name, node=rng.choice(("", *nodes)))
         yield changed(file, name, order=rng.choice(("stop-first", "start-first")))

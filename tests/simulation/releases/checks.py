@@ -21,7 +21,8 @@ from tests.simulation.releases.traefik import Traefik
 from tests.simulation.truth import Revision, Truth
 
 MOST_WRITES = 10
-_PASSED = (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED)
+_PASSED = (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED, CanaryPhase.SKIPPED)
+"""A canary without room is skipped, and the command says so."""
 _UNDECIDED = (CanaryPhase.STARTING, CanaryPhase.SERVING)
 
 
