@@ -25,7 +25,6 @@ from manager.state.lifecycle.begun_migrations import (
     migrations_of,
     new_migrations,
 )
-from manager.state.lifecycle.first_starts import writes_to
 from manager.state.lifecycle.service_data import has_data, is_data_gone
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_deployed_app, is_up
@@ -42,7 +41,7 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.volumes.data_mounts import data_mounts
-from shoal.model.volumes.local_volumes import is_named_by_node
+from shoal.model.volumes.local_volumes import is_named_by_node, may_be_same
 from shoal.model.volumes.locations import VolumeClaim
 
 Starts = Mapping[str, FirstStart]
@@ -124,12 +123,20 @@ def accepting(
 
 
 def restoring(view: View, volumes: Collection[str], now: datetime) -> tuple[Change, ...]:
-    """Return the changes that forget the starts on volumes that were restored on their own."""
+    """Return the changes that take volumes out of the record, as they were restored one by one.
+
+    A start is forgotten with its last volume, because nothing tells to which it has written.
+    """
     changes: tuple[Change, ...] = ()
     for record in view.all_keyed(Migrations):
-        kept = [entry for entry in record.begun if not writes_to(entry, volumes)]
+        entries = (replace(e, data=_except(e.data, volumes)) for e in record.begun)
+        kept = [entry for entry in entries if entry.data]
         changes += _recording(view, record.id.partition("/")[2], kept, now)
     return changes
+
+
+def _except(data: Sequence[str], volumes: Collection[str]) -> tuple[str, ...]:
+    return tuple(name for name in data if not any(may_be_same(v, name) for v in volumes))
 
 
 def _recording(

@@ -10,6 +10,7 @@ from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.plan.container_data import restart_risks
 from manager.apps.services.drain_risks import drain_risks
 from manager.apps.services.service_risks import migration_risks
+from manager.orchestration.services.first_start_records import restoring
 from manager.reboots.plan import reboot_plan
 from manager.state.keyed_changes import put
 from manager.store.tables import tables_of
@@ -31,6 +32,7 @@ from tests.unit.manager.apps.lifecycle.test_first_starts import (
     short_patience,  # noqa: F401 - it applies to these tests too
     with_data,
 )
+from tests.unit.manager.apps.placed_apps import volume
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, stop
 from tests.unit.manager.apps.test_updates import contents, update
@@ -329,6 +331,17 @@ def test_notice_ends_when_a_restore_has_replaced_the_data(volume, is_done, stays
         assert bool(interrupted(shop)) is stays
 
     run()
+
+
+@checked
+async def test_restore_of_single_volumes_ends_the_notice_with_the_last_one(shop):
+    files = {"image": "files", "volumes": [volume("other")]}
+    await shop.deploy(with_data(web="web", files=files))
+    await begin(shop, with_data(web="migrating", files=files))
+    await stop(shop)
+    for name, stays in (("shop_other", True), ("shop_data", False)):
+        await shop.manager.write(*restoring(shop.memory, [name], shop.manager.clock.now()))
+        assert bool(interrupted(shop)) is stays
 
 
 @pytest.mark.parametrize(("code", "is_interrupted"), [(1, False), (137, True)])
