@@ -5,6 +5,7 @@ adds has no such pair, and no service at first, so its owner's new task stays st
 """
 
 from manager.orchestration.tasks.readiness import finished_run
+from manager.orchestration.tasks.slots import by_slot
 from manager.orchestration.tasks.update_rules import rolls_back
 from manager.state.rollout_order import order_of
 from manager.state.serving import is_wanted_and_running
@@ -36,13 +37,21 @@ def awaited_sidecars(view: View, owner: Service, task: Task) -> tuple[str, ...]:
         return ()
     planned = rollout.services[owner.spec.name]
     is_old = planned.service_id == owner.id and task.spec_version <= planned.spec_version
-    if is_old or (rolls_back(owner) and task.spec_version == owner.spec_version):
+    if (is_old and not _updates_running_task(view, task)) or (
+        rolls_back(owner) and task.spec_version == owner.spec_version
+    ):
         return ()
     return tuple(
         rollout.services[name].key
         for name in added
         if _is_missing(view, name, rollout.services[name].now.phase, task)
     )
+
+
+def _updates_running_task(view: View, task: Task) -> bool:
+    """An update goes on when its rollout is superseded."""
+    old = view.task(task.replaces) if task.replaces is not None else None
+    return bool(old and is_wanted_and_running(old) and old.spec_version < task.spec_version)
 
 
 def _is_missing(view: View, name: str, phase: Phase, owner: Task) -> bool:
@@ -52,7 +61,8 @@ def _is_missing(view: View, name: str, phase: Phase, owner: Task) -> bool:
         return True
     if phase is Phase.SUCCEEDED and (is_job(sidecar.spec) or finished_run(view, sidecar)):
         return False  # it runs once, for example to set up routes
-    tasks = [task for task in view.tasks_of_service(sidecar.id) if task.wanted]
+    slots = by_slot(task for task in view.tasks_of_service(sidecar.id) if task.wanted)
+    tasks = [own[-1] for own in slots.values()]  # an older one may stay for an old owner
     if not tasks:
         return mode_of(sidecar.spec) is Mode.GLOBAL or replicas_of(sidecar.spec) > 0
     owner_name = owner.service_spec.name

@@ -10,7 +10,12 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.state.rollout_order import order_of
-from manager.state.serving import is_deployed_app, is_on_down_node
+from manager.state.serving import (
+    holds_requests,
+    is_deployed_app,
+    is_on_down_node,
+    is_wanted_and_running,
+)
 from manager.state.sidecars import network_sidecars
 from manager.state.view import View, creation_order
 from shoal.model.apps.lifecycle import is_temporary
@@ -64,10 +69,19 @@ def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | No
         # COMPAT(peer 0.6): An agent before 0.7 can only wait for any port.
         any_port = 0 if IMAGE_PORT in known.ports else seconds
         return replace(wait, expected=known.ports, listens_within=any_port)
+    brief = replace(wait, expected_within=min(seconds, _ANSWER_SECONDS))
     is_added = bool(owner) and service.spec.name in order_of(view, owner).added_sidecars
     if is_added and known.spec_version != service.spec_version:
-        return wait  # no task has shown yet whether it listens
-    return replace(wait, expected_within=min(seconds, _ANSWER_SECONDS)) if is_asking else None
+        return brief if _is_in_gap(view, owner) else wait  # it may never listen
+    return brief if is_asking else None
+
+
+def _is_in_gap(view: View, name: str) -> bool:
+    """Whether an update has stopped all tasks of a service, so that a wait is downtime."""
+    service = view.service_named(name)
+    if service is None or not holds_requests(service):
+        return False
+    return not any(map(is_wanted_and_running, view.tasks_of_service(service.id)))
 
 
 def task_to_ask(view: View, service: Service, task: Task) -> Task | None:

@@ -4,7 +4,7 @@
 first deploy, but a running service would answer with errors until its new backend is ready.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.journal_entries import entries_of, working_spec
 from manager.state.kept_networks import aliases_of, missing_in, names_on
 from manager.state.lifecycle.roles import is_reachable
+from manager.state.rollout_order import order_of
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.defaults import is_job
 from shoal.model.sidecars import network_owner, owner_names
@@ -30,24 +31,39 @@ def with_providers(change: AppChange, known: Circumstances) -> dict[str, Service
     """Return the steps, each with the added services and names that it waits for."""
     steps = _Additions(change, known).steps()
     if not known.stops_app and any(map(change.is_in_use, steps.values())):
-        for sidecar in filter(_joins_network, change.steps.values()):
-            owner = steps.get(network_owner(sidecar.spec))
-            if owner and (owner.action in _CREATING or owner.replaces_tasks):
-                others = (w.service for w in steps[sidecar.spec.name].depends_on)
-                if owner.spec.name in with_dependencies(steps, set(others) - {owner.spec.name}):
-                    continue  # another dependency of the sidecar waits for the owner
-                added = (*owner.order.added_sidecars, sidecar.spec.name)
-                order = replace(owner.order, added_sidecars=added)
-                steps[owner.spec.name] = replace(owner, order=order)
+        for name in steps:
+            owner = steps.get(network_owner(steps[name].spec))
+            if owner is not None and _is_added(change, steps[name], owner):
+                steps[owner.spec.name] = _awaiting_sidecar(steps, owner, steps[name])
     return steps
 
 
-def _joins_network(step: ServiceStep) -> bool:
-    """Whether the step adds a server to the network namespace of another service."""
-    before, after = step.spec_change
-    if after is None or is_job(after) or not (owner := network_owner(after)):
+def _is_added(change: AppChange, sidecar: ServiceStep, owner: ServiceStep) -> bool:
+    """Whether a server joins the network namespace of a service that gets new tasks.
+
+    That includes the work of an unfinished rollout, which this one supersedes.
+    """
+    before, after = sidecar.spec_change
+    if after is None or is_job(after) or owner.action is Action.REMOVE:
         return False
-    return before is None or network_owner(before) != owner
+    name = owner.spec.name
+    if after.name in order_of(change.view, name).added_sidecars and change.old_tasks(owner):
+        return True
+    is_new = before is None or network_owner(before) != name
+    return is_new and (owner.action in _CREATING or owner.replaces_tasks)
+
+
+def _awaiting_sidecar(
+    steps: Mapping[str, ServiceStep], owner: ServiceStep, sidecar: ServiceStep
+) -> ServiceStep:
+    """The owner begins only when the sidecar can, so that its new task does not wait long."""
+    others = [wait for wait in sidecar.depends_on if wait.service != owner.spec.name]
+    if owner.spec.name in with_dependencies(steps, (wait.service for wait in others)):
+        return owner  # another dependency of the sidecar waits for the owner
+    waits = (*owner.depends_on, *(replace(wait, restart=False) for wait in others))
+    added = (*owner.order.added_sidecars, sidecar.spec.name)
+    order = replace(owner.order, added_sidecars=added)
+    return replace(owner, depends_on=tuple(dict.fromkeys(waits)), order=order)
 
 
 def _new_names(step: ServiceStep) -> NamesByNetwork:

@@ -9,6 +9,7 @@ from tests.simulation.lifecycle.project import (
     API,
     COMPLETED,
     DATABASE,
+    HEALTHY,
     JOB,
     MIGRATION,
     STARTED,
@@ -146,3 +147,17 @@ async def owner_of_a_slow_sidecar_joins_another_network(owner: Owner) -> None:
     await asyncio.sleep(10)
     await owner.deploy(changed(file, "api", networks=("default", "back")))
     owner.world.must_rest = True
+
+
+@history(nodes=2)
+async def global_service_gets_a_sidecar_with_one_replica(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", replicas=0))
+    await owner.deploy({**released(file, "web"), "side": replace(API, owner="web", port=9000)})
+
+
+@history()
+async def added_sidecar_needs_a_database_that_starts_slowly(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", volume="uploads"))
+    file = changed(with_sidecar(file, "web"), "side", depends_on={"db": HEALTHY})
+    deploy = await owner.deploy({**file, "db": replace(DATABASE, work=60)})
+    assert deploy.says("service web +Waiting +for db to be healthy")

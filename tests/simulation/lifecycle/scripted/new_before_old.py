@@ -255,3 +255,20 @@ async def proxy_that_has_never_worked_gets_a_backend_that_crashes(owner: Owner) 
     await owner.deploy(changed(file, "edge", flaw=Flaw.CRASHES))
     cache = replace(API, has_check=False, flaw=Flaw.CRASHES, start=3)
     await owner.deploy(with_backend(released(file, "edge"), "edge", "cache", cache))
+
+
+@history()
+async def deploy_comes_while_an_owner_waits_for_its_added_sidecar(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    file = changed(with_sidecar(SITE, "web"), "side", start=15)
+    first = owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(4)
+    await owner.deploy({**file, "worker": WORKER})
+    await first
+
+
+@history()
+async def database_gets_a_sidecar_that_listens_on_no_port(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    deploy = await owner.deploy({**released(file, "db"), "logs": replace(WORKER, owner="db")})
+    assert deploy.ended - deploy.began < 15

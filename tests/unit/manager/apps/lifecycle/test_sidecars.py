@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -12,6 +13,7 @@ from shoal.model.compose.compose_text import compose_document
 from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import run_options
 from shoal.model.states import TaskState
+from tests.unit.manager.apps import app_cluster
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
 
 JOINS = {"network_mode": "service:vpn"}
@@ -144,3 +146,20 @@ async def test_owner_gets_requests_when_the_sidecar_that_it_waited_for_is_remove
     await asyncio.sleep(5)
     assert serving() == shop.running("vpn") != old
     await deploying
+
+
+@pytest.mark.parametrize(("image", "fails"), [("hung", False), ("stuck", True)])
+def test_owner_is_not_deployed_while_its_old_task_serves(image: str, *, fails: bool) -> None:
+    @simulated
+    async def run(shop: AppCluster) -> None:
+        await shop.deploy(pair())
+        with patch.dict(app_cluster._LIVES, client=app_cluster._LIVES[image]):
+            deploying = shop.start(shop.deploy(project(vpn="vpn:2")))
+            await asyncio.sleep(900)
+        assert deploying.done() == fails
+        if not fails:  # a sidecar that is starting has time limits of its own
+            await shop.manager.write(Delete(shop.service("client")))
+        causes = [failure.message for failure in (await deploying).failures]
+        assert ["its old task still serves" in cause for cause in causes] == [True] * fails
+
+    run()
