@@ -14,8 +14,9 @@ has chosen. `start_held_tasks` is a decider of its own, which runs after both.
                  its successor has failed   it runs on. Another successor follows after the
                                             restart delay, if the restart policy allows it
     Preparing    `new` is prepared          `old` stops, and the slot is Starting
-                 `new` finds no node        `old` runs on, unless updates need each other's
-                                            room and all fit then (`scheduler.replacements`)
+                 `new` finds no node        `old` runs on, unless its node is drained, or
+                                            updates need each other's room and all fit then
+                                            (`scheduler.replacements`)
     Overlapping  `new` runs                 `old` is surplus
                  `new` finds no node        `old` runs on. An app's update becomes Preparing if
                                             `new` fits in the place of `old`
@@ -103,7 +104,7 @@ from manager.state.lifecycle.restart_policy import (
 )
 from manager.state.replicas import may_sleep
 from manager.state.serving import is_deployed_app, is_up
-from manager.state.sidecars import why_owner_is_gone
+from manager.state.sidecars import is_blocked, why_owner_is_gone
 from manager.state.slot_marks import is_prepared_first, kept_predecessor, stands_by
 from manager.state.start_failures import is_blamed_on_node, start_error
 from manager.state.stop_times import stop_limit
@@ -352,7 +353,7 @@ def may_release(make: TaskMaker, new: Task, turns: Turns) -> bool:
 def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
     """Stop the task that was kept while `new` was prepared. `new` starts after its end."""
     released = Update(replace(new, start_after=make.now, updated_at=make.now))
-    return *stop([old], old.moves or _UPDATED, make.now), released
+    return *_stop_with_reason(make, [old], _UPDATED), released
 
 
 def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
@@ -371,7 +372,7 @@ def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
 def _stand_by(make: TaskMaker, old: Task, new: Task) -> tuple[Update, ...]:
     """So a release that exits soon after its start cannot take the whole service down."""
     if not stands_by(old) or is_in_future(old.updated_at, make.now):
-        make.has_passed(make.now + STANDBY)
+        make.wakes.append(make.now + STANDBY)
         return (_mark(make, old, Why.STANDS_BY().text),)
     is_over = make.has_passed(old.updated_at + STANDBY)
     return stop([old], f"replaced by task {new.id}", make.now) if is_over else ()
@@ -613,11 +614,12 @@ def _held_step(make: TaskMaker, task: Task, turns: Turns) -> Group | None:
 
 
 def _release_if_due(make: TaskMaker, old: Task, new: Task, turns: Turns) -> Group | None:
-    if not (_is_prepared(make, old, new) and may_release(make, new, turns)):
+    is_due = _is_prepared(make, old, new) or (is_blocked(new) and _drain_stops(make, old))
+    if not (is_due and may_release(make, new, turns)):
         return None
     return Group(
         release(make, old, new),
-        reason="its successor is prepared",
+        reason="its successor is prepared, or its node is drained",
         unchanged_objects=(make.service.id,),
         unchanged_statuses=(new.id,),
     )
@@ -628,6 +630,15 @@ def _is_prepared(make: TaskMaker, old: Task, new: Task) -> bool:
     if new.status.state < TaskState.READY or why_it_must_leave(make.view, new) is not None:
         return False
     return (make.is_outdated(old) or bool(old.moves)) and not make.is_outdated(new)
+
+
+def _drain_stops(make: TaskMaker, old: Task) -> bool:
+    """Whether a drain stops the task although its successor has no node.
+
+    A sidecar stays for as long as its owner does.
+    """
+    is_drained = _is_on_drained_node(make.view, old) and not is_sidecar(old.service_spec)
+    return is_drained and _order(make, old, Cause.DRAIN) is Order.STOP_FIRST
 
 
 def _awaits_turn_to_overlap(make: TaskMaker, task: Task, turns: Turns) -> bool:

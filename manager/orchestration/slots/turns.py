@@ -132,7 +132,8 @@ class Turns:
 
 
 def _keeps_failing(slot: Slot, task: Task) -> bool:
-    """Whether the slot's earlier tasks have all failed, as far as its history shows."""
+    """Whether `CRASHES` tasks have failed in a row, or all that a shortened history shows."""
     if earlier := [other for other in slot.tasks if other is not task][-CRASHES:]:
-        return all(map(ended_by_itself, earlier))
+        may_be_enough = len(earlier) == CRASHES or earlier[0].replaces is not None
+        return may_be_enough and all(map(ended_by_itself, earlier))
     return task.start_after is not None and not is_prepared_first(task)  # a restart delay

@@ -219,6 +219,29 @@ def test_drain_goes_on_after_the_restart_policy_has_given_up_on_a_successor():
     assert shop.nodes_in_use() == ["n1", "n2"]
 
 
+def test_drain_waits_for_a_replica_that_restarts_after_its_first_crash():
+    shop = Shop(replicas=1)
+    shop.node("n2")
+    shop.put(replace(shop.service, spec=make_scaled(shop.service, 2)))
+    shop.run(10)
+    (other,) = (task for task in shop.wanted() if task.node_id == "n2")
+    shop.set_status(other, TaskState.FAILED, "task: non-zero exit (1)")
+    shop.run(1)
+    shop.drain()
+    assert (shop.nodes_in_use(), shop.fewest) == (["n2", "n2"], 1)
+
+
+@pytest.mark.parametrize("is_app", [True, False])
+def test_drain_stops_a_task_that_a_stuck_stop_first_update_has_kept(is_app):
+    shop = Shop(replicas=2, is_app=is_app)
+    shop.release(placement=Placement(constraints=("node.labels.zone==none",)))
+    shop.run(3)
+    shop.drain(3)
+    assert shop.nodes_in_use() == []
+    assert shop.tables.task("t0001").reason == "node host-n1 is drained"
+    shop.check_quiet()
+
+
 def test_drain_goes_on_after_a_successor_has_hung_until_the_deadline():
     shop = Shop(replicas=2)
     shop.drain(2)
