@@ -49,6 +49,7 @@ from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.operations.operations import Operations
 from manager.state.data_locks import work_of
+from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
@@ -73,6 +74,10 @@ from shoal.model.rollouts import (
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
 _SEED_STATE_SECONDS = 5.0
+_NO_STORE = (
+    "waiting for this manager to reach a quorum of managers, without which it sees no progress;"
+    " see `shoal node ls`"
+)
 
 
 class Follower:
@@ -111,6 +116,7 @@ class Follower:
         self._watcher = Watcher(self._memory, replace(FOLLOW, timeout=timeout))
         self._slow_output = SlowOutput(self._memory, ask_agent)
         self._overdue: tuple[ServiceFailure, ...] = ()
+        self._named_outage: float | None = None
         self.email = ""
         self.has_work = True
         self.volumes: VolumeRows | None = None
@@ -197,17 +203,25 @@ class Follower:
             while True:
                 changed.clear()
                 try:
-                    await self._operations.barrier.wait()
+                    async with alongside(self._name_outage(answered_at, send)):
+                        await self._operations.barrier.wait()
                 except Unavailable:
                     if awake_time() > answered_at + STORE_SECONDS:
                         raise
                     await send(DeployEvent())
                 else:
-                    answered_at = awake_time()
                     if (result := await self._look(lines, send)) is not None:
                         return result
+                    answered_at = awake_time()
                 await asyncio.sleep(REST_SECONDS)
                 await wait_for_event(changed, POLL_SECONDS)
+
+    async def _name_outage(self, since: float, send: Send) -> None:
+        """Say once that this manager cannot read the store, if that lasts."""
+        await asyncio.sleep(max(since + QUIET.total_seconds() - awake_time(), 0))
+        if self._named_outage != since:
+            self._named_outage = since
+            await send(DeployEvent(notice=_NO_STORE))
 
     async def _look(self, lines: ProgressLines, send: Send) -> RolloutResult | None:
         """Send what is new; return the result, if there is one."""

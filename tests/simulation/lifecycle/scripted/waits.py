@@ -74,3 +74,13 @@ async def release_listens_on_the_wrong_port(owner: Owner) -> None:
     await owner.deploy(SITE)
     owner.meanwhile(owner.deploy(released(SITE, "web", flaw=Flaw.WRONG_PORT)))
     await asyncio.sleep(25)
+
+
+@history(nodes=3, managers=3)
+async def managers_lose_their_quorum_during_a_deploy(owner: Owner) -> None:
+    await owner.deploy(SITE)
+    deploy = owner.meanwhile(owner.deploy(released(SITE, "web"), "--no-canary"))
+    await asyncio.sleep(3)
+    for node in ("n1", "n2", "n3"):
+        owner.meanwhile(owner.suffer("partition", node, 20))
+    await deploy
