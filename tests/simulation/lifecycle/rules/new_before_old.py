@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import dropwhile
 
+from tests.simulation.lifecycle.project import NODE_MEMORY
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     RELEASES,
@@ -191,7 +192,10 @@ def _sidecar_is_not_scaled(outage: Outage) -> bool:
 
 
 def _restart_must_stop_first(outage: Outage) -> bool:
-    return outage.stops_first and bool(outage.commands("restart"))
+    is_large = outage.story.ever(
+        outage.lost, outage.began, lambda s: 2 * s.memory > NODE_MEMORY
+    )
+    return (outage.stops_first or is_large) and bool(outage.commands("restart"))
 
 
 def _task_cannot_leave_its_node(outage: Outage) -> bool:
