@@ -19,6 +19,7 @@ from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
@@ -72,7 +73,7 @@ def _has_crashed(view: View, service: Service) -> bool:
 
 
 def _was_down(view: View, dependency: Service, at: datetime) -> bool:
-    """Whether an update, a creation or a start had left a service without a ready task.
+    """Whether an update, a start or a restore had left a service without a ready task.
 
     A crash does not count: a dependency that keeps crashing would excuse exits for ever.
     """
@@ -83,7 +84,10 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
     first = min(filter(is_wanted_and_running, tasks), key=lambda t: t.reported_at, default=None)
     if first is None:
         starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
-        return is_updating or any(task.replaces is None for task in starting)
+        restore = view.keyed(AppRestore, app_of(dependency.spec.labels))
+        is_held = bool(restore and restore.pending and not restore.has_ended)
+        is_held &= has_data(view, dependency)
+        return is_updating or is_held or any(task.replaces is None for task in starting)
     starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
     has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
     if _listens_by(view, dependency, first) <= at or has_overlapped:

@@ -161,3 +161,13 @@ async def added_sidecar_needs_a_database_that_starts_slowly(owner: Owner) -> Non
     file = changed(with_sidecar(file, "web"), "side", depends_on={"db": HEALTHY})
     deploy = await owner.deploy({**file, "db": replace(DATABASE, work=60)})
     assert deploy.says("service web +Waiting +for db to be healthy")
+
+
+@history()
+async def restore_stops_the_database_under_a_starting_client(owner: Owner) -> None:
+    site = changed(SITE, "web", is_impatient=True, start=3, has_check=True)
+    await owner.deploy(file := with_backend(site, "web", "db", DATABASE))
+    await owner.back_up()
+    owner.meanwhile(owner.restore())
+    await asyncio.sleep(0.4)
+    await owner.deploy(released(file, "web"), "--no-canary")
