@@ -69,8 +69,9 @@ class Volumes:
         changing: likewise, for a volume whose directory or placeholder is being replaced.
         children: runs work on the files of replicated volumes.
         written: the anonymous volumes that tasks are known to have written to.
-        created: called, in any thread, after `ensure` or a plugin has added a named volume, and
-            after a volume's first write.
+
+    `report_now` is called, in any thread, after a named volume is added or removed, and after a
+    volume's first write. The next command may depend on that, and come before a heartbeat.
     """
 
     def __init__(
@@ -78,7 +79,7 @@ class Volumes:
         directory: Path,
         clock: Clock,
         damaged: DamagedFiles | None = None,
-        created: Callable[[], object] = lambda: None,
+        report_now: Callable[[], object] = lambda: None,
     ) -> None:
         self.directory = directory
         self._files = VolumeFiles(directory, damaged or DamagedFiles(directory, directory))
@@ -96,7 +97,7 @@ class Volumes:
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
-        self.created = created
+        self._report_now = report_now
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
@@ -174,7 +175,7 @@ class Volumes:
 
     def note_written(self, name: str) -> None:
         self.written.add(name)
-        self.created()
+        self._report_now()
 
     def adopted_by(self, service: str) -> dict[str, str]:
         """Return the anonymous volumes that a service's new task reuses, by mount path."""
@@ -194,10 +195,10 @@ class Volumes:
     def report_also(self, others: Sequence[tuple[Volume, bool]]) -> None:
         """Add plugin volumes to the report, each with whether its data is local."""
         with self._lock:
-            has_grown, self._others = len(others) > len(self._others), others
+            has_changed, self._others = len(others) != len(self._others), others
             self._changes += 1
-        if has_grown:
-            self.created()
+        if has_changed:
+            self._report_now()
 
     def get(self, name: str) -> Volume:
         """Return a volume by name, or raise NotFound."""
@@ -317,7 +318,7 @@ class Volumes:
                 self._volumes[name] = self._make(name, labels, options or {})
                 self._changes += 1
                 if ANONYMOUS not in labels:
-                    self.created()
+                    self._report_now()
             elif self.is_unread(name) and not claimed_by:
                 self._repair(name, driver, labels, options or {})
             if claimed_by:
@@ -428,6 +429,8 @@ class Volumes:
                 directory = directory.rename(self.directory / f"{_REMOVED}{new_hex_id()}")
             delete_record(directory)  # not earlier: data without a record counts as damage
             earlier, self._half_removed = self._half_removed, []
+        if not volume.anonymous:
+            self._report_now()
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
             if removed.name.startswith(_REMOVED) and os.path.lexists(removed):

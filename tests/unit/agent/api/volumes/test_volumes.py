@@ -56,3 +56,11 @@ async def test_volumes_with_options_are_neither_measured_nor_pruned(
             assert (await it.json())["VolumesDeleted"] == ["own"]
         async with us.get("http://d/volumes") as answer:
             assert [volume["Name"] for volume in (await answer.json())["Volumes"]] == ["far"]
+
+
+def test_removal_of_a_named_volume_is_reported_without_waiting_for_a_heartbeat(tmp_path):
+    reports = []
+    kept = Volumes(tmp_path, SystemClock(), report_now=lambda: reports.append(kept.report))
+    kept.ensure("data")
+    kept.remove("data")
+    assert [report.lacks("data") for report in reports] == [False, True]
