@@ -206,8 +206,9 @@ class Story:
         """Whether a command is refused, or loses its job, while a restore is at work."""
         running = self.changes(command.began, command.ended)
         restores = [c for c in running if c.verb == "restore" and c is not command]
-        if any(restore.says("running job", "ends a deploy") for restore in restores):
-            return command.says("was stopped meanwhile")
+        stops_job = any(restore.says("running job", "ends a deploy") for restore in restores)
+        if stops_job and command.says("was stopped meanwhile"):
+            return True
         return bool(restores) and command.says("restore", "--cancel|let it finish")
 
     # -- programs and visitors
