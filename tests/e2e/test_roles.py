@@ -37,7 +37,7 @@ def app(cluster, folder, services, **sections):
 
 def test_deploy_migrates_an_emptied_database(cluster, tmp_path):
     migrated = {"migrate": {"condition": "service_completed_successfully"}}
-    listen = "while :; do nc -l -p 5432 >>/data/tables; done"
+    listen = "while :; do nc -l -p 5432 -e sh -c 'head -n 1 >>/data/tables'; done"
     services = {
         "db": service(listen, restart="always", volumes=["data:/data"]),
         "migrate": service(
