@@ -8,6 +8,7 @@ from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply
 
 Findings = Iterator[tuple[str, str]]
 """Kinds of failures, each with a sentence whose subject is the command."""
+_NO_PREVIEW = "deploy without --canary and --preview|nothing to hold"
 
 
 def check(story: Story) -> Iterator[Failure]:
@@ -157,7 +158,7 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
     has_orphans = any(old.keys() - file.keys() for old in story.files(command.began))
     if has_orphans and "--remove-orphans" not in command.flags:
         return  # an orphan may hold a port or a volume
-    if "--preview" in command.flags and command.says("cannot have a canary"):
+    if "--preview" in command.flags and command.says(_NO_PREVIEW):
         return  # not every change can have a preview
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return

@@ -127,6 +127,15 @@ def _gap_was_announced(outage: Outage) -> bool:
     return any(command.announced(outage.began) & outage.services for command in commands)
 
 
+def _lack_of_room_was_said(outage: Outage) -> bool:
+    """A plan cannot judge the room on nodes that have yet to reach a new leader."""
+    notice = f"service {outage.lost} stops each old task first"
+    return any(
+        command.says(notice, until=outage.began) and command.says("^Retrying")
+        for command in outage.commands(*RELEASES)
+    )
+
+
 def _restore_has_named_it(outage: Outage) -> bool:
     """The plan of a restore lists the services that stop, and those that restart."""
     return any(
@@ -215,6 +224,7 @@ def _task_cannot_leave_its_node(outage: Outage) -> bool:
 EXCUSES = (
     _node_is_broken,
     _gap_was_announced,
+    _lack_of_room_was_said,
     _restore_has_named_it,
     _owner_has_stopped_it,
     _owner_has_dropped_the_url,
