@@ -30,7 +30,7 @@ from shoal.model.access.audit import SHOAL
 from shoal.model.api.routes.shoal_routes import LISTENING_PORTS
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Update
-from shoal.model.defaults import update_rule
+from shoal.model.defaults import has_health_check, update_rule
 from shoal.model.ids import IdSource
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import OVERLAP
@@ -248,12 +248,6 @@ async def _with_ports(
             ports[step.spec.name] = answer
         # COMPAT(peer 0.6): A node before 0.7 has no answer, like one that does not respond.
         # Most services with a health check are servers.
-        if answer or (answer is None and _has_health_check(step.spec)):
+        if answer or (answer is None and has_health_check(step.spec)):
             listening.add(step.spec.name)
     return known._replace(listening=frozenset(listening), ports=ports)
-
-
-def _has_health_check(spec: ServiceSpec) -> bool:
-    container = spec.task_template.container_spec
-    check = container.healthcheck if container is not None else None
-    return check is not None and bool(check.test) and check.test[0] != "NONE"

@@ -5,7 +5,7 @@ from manager.apps.verdict.verdict import ServiceVerdict, Working
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps.deploys import Progress, ServiceFailure
-from shoal.model.defaults import job_schedule
+from shoal.model.defaults import has_health_check, job_schedule
 from shoal.model.objects import Service
 from shoal.model.rollouts import Phase, Trouble
 
@@ -47,8 +47,6 @@ def state_word(view: View, step: ServiceStep, service: Service, look: ServiceVer
         return "No node"
     if look.tasks.completed and not look.tasks.running:
         return "Completed"
-    container = step.spec.task_template.container_spec
-    check = container.healthcheck if container is not None else None
-    if look.tasks.running and check is not None and check.test and check.test[0] != "NONE":
+    if look.tasks.running and has_health_check(step.spec):
         return "Healthy"
     return {Action.KEEP: "Running", Action.UPDATE: "Updated"}.get(step.action, "Started")
