@@ -90,6 +90,7 @@ def start_restore(
             id=RestoreCheck.id_for(app),
             created_at=now,
             run=restore.run,
+            is_partial=bool(request.volumes) or request.lost,
             skip_data_check=request.skip_data_check,
             clients=restoration.clients.names,
             initiators=restoration.clients.initiators,

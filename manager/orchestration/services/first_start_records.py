@@ -24,6 +24,7 @@ from manager.state.lifecycle.begun_migrations import (
     finished_migrations,
     migrations_of,
     new_migrations,
+    without_volumes,
 )
 from manager.state.lifecycle.service_data import has_data, is_data_gone
 from manager.state.lifecycle.waiting_replicas import is_absent
@@ -41,7 +42,7 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.volumes.data_mounts import data_mounts
-from shoal.model.volumes.local_volumes import is_named_by_node, may_be_same
+from shoal.model.volumes.local_volumes import is_named_by_node
 from shoal.model.volumes.locations import VolumeClaim
 
 Starts = Mapping[str, FirstStart]
@@ -129,14 +130,10 @@ def restoring(view: View, volumes: Collection[str], now: datetime) -> tuple[Chan
     """
     changes: tuple[Change, ...] = ()
     for record in view.all_keyed(Migrations):
-        entries = (replace(e, data=_except(e.data, volumes)) for e in record.begun)
+        entries = (without_volumes(entry, volumes) for entry in record.begun)
         kept = [entry for entry in entries if entry.data]
         changes += _recording(view, record.id.partition("/")[2], kept, now)
     return changes
-
-
-def _except(data: Sequence[str], volumes: Collection[str]) -> tuple[str, ...]:
-    return tuple(name for name in data if not any(may_be_same(v, name) for v in volumes))
 
 
 def _recording(

@@ -5,7 +5,7 @@ record up to date for every reader, and the control loop stores the result
 (`manager.orchestration.services.first_start_records`).
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -30,6 +30,7 @@ from manager.state.start_failures import start_error
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import image_content, update_rule
 from shoal.model.ids import NodeID
@@ -40,6 +41,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
+from shoal.model.volumes.local_volumes import may_be_same
 from shoal.model.volumes.locations import NodeVolumes
 
 _INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
@@ -197,10 +199,16 @@ def _is_settled(view: View, entry: Migration) -> bool:
 
 
 def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
-    """Return None if the data was restored or removed."""
+    """Return None if the data was restored or removed.
+
+    A restore of the whole app counts even if some data has no backup, as a cache may not.
+    """
     run, restored = _last_restore(view, app)
     if run != entry.restore and writes_to(entry, restored):
-        return None
+        entry = without_volumes(entry, restored)
+        check = view.keyed(RestoreCheck, app)
+        if not (entry.data and check and check.run == run and check.is_partial):
+            return None
     reports = [known.report for known in view.all_keyed(NodeVolumes)]
     names = [volume.name for volume in view.all_keyed(ReplicatedVolume)]
     names += (name for report in reports for name in (*report.local, *report.other))
@@ -211,6 +219,12 @@ def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
         for name in entry.data
     )
     return None if is_gone else entry
+
+
+def without_volumes(entry: Migration, restored: Collection[str]) -> Migration:
+    """Return the entry with only the data that these restored volumes do not replace."""
+    left = (name for name in entry.data if not any(may_be_same(v, name) for v in restored))
+    return replace(entry, data=tuple(left))
 
 
 def _last_restore(view: View, app: str) -> tuple[str, list[str]]:

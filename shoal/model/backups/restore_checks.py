@@ -14,6 +14,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     A restore has none if it is part of a command that deploys the app, and judges it itself.
 
     Attributes:
+        is_partial: the user has chosen the volumes, so others may keep their present data.
         skip_data_check: files that a database would not open are only a warning.
         clients: the full names of the services that restart after the restored ones.
         initiators: the jobs that run again before the clients, to initiate a replica set.
@@ -29,6 +30,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     table = "restore-check"
     run: str
+    is_partial: bool = False
     skip_data_check: bool = False
     clients: tuple[str, ...] = ()
     initiators: tuple[str, ...] = ()

@@ -17,6 +17,7 @@ from manager.store.tables import tables_of
 from shoal.model.api.problems import INTERRUPTED
 from shoal.model.apps.first_starts import Migrations
 from shoal.model.apps.members.label import CLUSTER_LABEL
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume, RestoreState
 from shoal.model.changes import Update
 from shoal.model.defaults import image_of
@@ -301,6 +302,29 @@ async def test_notice_outlives_the_app_and_ends_with_its_volume(shop):
     assert not shop.memory.all_keyed(Migrations)
 
 
+async def restore_app(shop, volume, *, is_done=True, is_partial=False):
+    names = dict.fromkeys(("repository", "name", "copy", "volume", "snapshot"), volume)
+    restored = RestoredVolume(
+        **names,
+        taken_at=shop.manager.clock.now(),
+        method="files",
+        node_id="n",
+        hostname="m1",
+        is_done=is_done,
+    )
+    restore = AppRestore(
+        id=AppRestore.id_for(APP),
+        app=APP,
+        from_app=APP,
+        run=volume,
+        state=RestoreState.DONE,
+        volumes=(restored,),
+    )
+    check = RestoreCheck(id=RestoreCheck.id_for(APP), run=volume, is_partial=is_partial)
+    await shop.manager.write(put(shop.memory, restore), put(shop.memory, check))
+    await asyncio.sleep(1)
+
+
 @pytest.mark.parametrize(
     ("volume", "is_done", "stays"),
     [("shop_data", True, False), ("shop_data", False, True), ("shop_other", True, True)],
@@ -309,25 +333,7 @@ def test_notice_ends_when_a_restore_has_replaced_the_data(volume, is_done, stays
     @checked
     async def run(shop):
         await interrupt_import(shop)
-        names = dict.fromkeys(("repository", "name", "copy", "volume", "snapshot"), volume)
-        restored = RestoredVolume(
-            **names,
-            taken_at=shop.manager.clock.now(),
-            method="files",
-            node_id="n",
-            hostname="m1",
-            is_done=is_done,
-        )
-        restore = AppRestore(
-            id=AppRestore.id_for(APP),
-            app=APP,
-            from_app=APP,
-            run="1",
-            state=RestoreState.DONE,
-            volumes=(restored,),
-        )
-        await shop.manager.write(put(shop.memory, restore))
-        await asyncio.sleep(1)
+        await restore_app(shop, volume, is_done=is_done)
         assert bool(interrupted(shop)) is stays
 
     run()
@@ -342,6 +348,22 @@ async def test_restore_of_single_volumes_ends_the_notice_with_the_last_one(shop)
     for name, stays in (("shop_other", True), ("shop_data", False)):
         await shop.manager.write(*restoring(shop.memory, [name], shop.manager.clock.now()))
         assert bool(interrupted(shop)) is stays
+
+
+@pytest.mark.parametrize("is_partial", [True, False])
+def test_app_restore_of_chosen_volumes_ends_the_notice_with_the_last_one(is_partial):
+    @checked
+    async def run(shop):
+        files = {"image": "files", "volumes": [volume("other")]}
+        await shop.deploy(with_data(web="web", files=files))
+        await begin(shop, with_data(web="migrating", files=files))
+        await stop(shop)
+        await restore_app(shop, "shop_other", is_partial=is_partial)
+        assert bool(interrupted(shop)) is is_partial
+        await restore_app(shop, "shop_data", is_partial=is_partial)
+        assert not interrupted(shop)
+
+    run()
 
 
 @pytest.mark.parametrize(("code", "is_interrupted"), [(1, False), (137, True)])
