@@ -287,6 +287,8 @@ def _without_successor(story: Story, run: Run) -> Iterator[Failure]:
     is_asked |= any(c.target == run.node for c in story.commands_of("drain", until=run.ended))
     versions = [file.get(name) for file in story.files(until)]
     versions = list(dropwhile(lambda service: service is None, versions))
+    # A command that has repeated its request may have arrived after a later one.
+    versions += [c.file.get(name) for c in changes if c.file and c.says("^Retrying")]
     stays = all(s and not s.owner and s.replicas for s in versions)
     is_known = until < story.ended and not story.has_broken_node(run.ended, until)
     if stays and is_known and not is_asked and not run.program.flaw:
