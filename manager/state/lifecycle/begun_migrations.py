@@ -32,7 +32,7 @@ from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore
-from shoal.model.defaults import image_content, update_rule
+from shoal.model.defaults import has_health_check, image_content, update_rule
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import ReplicatedVolume
@@ -100,7 +100,14 @@ def _entry(view: View, service: Service, task: Task, node: NodeID) -> Migration:
 
 def finished_migrations(view: View, app: str) -> list[Migration]:
     """Return the recorded starts whose tasks have become ready."""
-    return [entry for entry in stored_migrations(view, app) if _is_ready(view.task(entry.task))]
+    return [entry for entry in stored_migrations(view, app) if _has_finished(view, entry)]
+
+
+def _has_finished(view: View, entry: Migration) -> bool:
+    """A task that is told to stop no longer waits for its port, so `RUNNING` shows nothing."""
+    if (task := view.task(entry.task)) is None or not _is_ready(task):
+        return False
+    return task.wanted or not entry.is_interrupted or has_health_check(task.service_spec)
 
 
 def _is_ready(task: Task | None) -> bool:
@@ -119,7 +126,7 @@ def _with_task(view: View, entry: Migration) -> Migration | None:
     An accepted interruption ends once it no longer forbids a rollback.
     """
     task = view.task(entry.task)
-    if _is_ready(task):
+    if _has_finished(view, entry):
         return None
     if entry.is_unconfirmed:
         if task is not None and _has_run(task):

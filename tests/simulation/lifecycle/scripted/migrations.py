@@ -202,3 +202,13 @@ async def only_node_of_a_global_service_is_drained_during_its_migration(owner: O
     await asyncio.sleep(30)
     await owner.activate("n2")
     await asyncio.sleep(70)
+
+
+@history()
+async def migration_without_a_health_check_is_stopped(owner: Owner) -> None:
+    await owner.deploy(file := changed(WIKI, "web", has_check=False))
+    owner.meanwhile(owner.deploy(released(file, "web", work=30)))
+    await owner.sees(lambda: len(owner.story.runs) == 2)
+    await asyncio.sleep(owner.story.runs[-1].began + 1.01 - owner.world.truth.now())
+    await owner.stop()
+    await owner.status()
