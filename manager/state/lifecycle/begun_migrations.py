@@ -192,6 +192,7 @@ def _is_settled(view: View, entry: Migration) -> bool:
     return any(
         (
             is_up(task)
+            and (task.id != entry.task or _has_finished(view, entry))
             and not is_on_down_node(view, task)
             and data_place(view, task) == entry.place
         )

@@ -13,6 +13,8 @@ from manager.apps.services.service_risks import migration_risks
 from manager.orchestration.services.first_start_records import restoring
 from manager.reboots.plan import reboot_plan
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.begun_migrations import forbids_rollback
+from manager.store.draft import Draft
 from manager.store.tables import tables_of
 from shoal.model.api.problems import INTERRUPTED
 from shoal.model.apps.first_starts import Migrations
@@ -364,6 +366,17 @@ def test_app_restore_of_chosen_volumes_ends_the_notice_with_the_last_one(is_part
         assert not interrupted(shop)
 
     run()
+
+
+@checked
+async def test_stopped_task_that_reports_running_still_forbids_a_rollback(shop):
+    await shop.deploy(with_data(web="web"))
+    await begin(shop, with_data(web="migrating"))
+    (task,) = tasks(shop, "web", "migrating")
+    await stop(shop)
+    view = Draft(shop.memory)
+    view.apply([Update(replace(shop.memory.task(task.id), status=RUNNING))])
+    assert forbids_rollback(view, shop.service("web"))
 
 
 @pytest.mark.parametrize(("code", "is_interrupted"), [(1, False), (137, True)])
