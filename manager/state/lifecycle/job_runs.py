@@ -108,10 +108,13 @@ def _may_go_on(view: View, task: Task, successor: Task) -> bool:
         return False
     if is_down(node):
         return is_unattended_run(view, task)
-    # A connected agent may have started it without having reported that yet.
-    first_state = TaskState.ASSIGNED if node.lost_since is None else TaskState.STARTING
-    is_given_up = not task.wanted or task.job_iteration != successor.job_iteration
-    return is_given_up and task.status.state >= first_state
+    is_given_up = (
+        not task.wanted
+        or task.id == successor.replaces
+        or task.job_iteration != successor.job_iteration
+    )
+    # Its agent may have started it without having reported that yet, even while it reconnects.
+    return is_given_up and task.status.state >= TaskState.ASSIGNED
 
 
 def _may_be_job(view: View, task: Task) -> bool:

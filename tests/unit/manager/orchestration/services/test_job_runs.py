@@ -125,6 +125,25 @@ def test_run_is_not_replaced_until_its_host_is_silent(spec: ServiceSpec) -> None
     assert "n2" in cluster.nodes_with_runs()
 
 
+@pytest.mark.parametrize("returns", [True, False])
+def test_run_that_its_node_may_have_taken_holds_up_the_next_one(returns: bool) -> None:
+    cluster = Cluster(spec_of(JOB, "none"))
+    (first,) = cluster.runs()
+    cluster.put(replace(first, status=replace(first.status, state=TaskState.ASSIGNED)))
+    cluster.put(make_node("n1", session=False, lost_since=cluster.now))
+    cluster.decide()
+    cluster.decide()
+    (second,) = (task for task in cluster.tables.tasks() if task.wanted)
+    assert (second.node_id, second.desired_state) == ("n2", TaskState.READY)
+    if returns:
+        cluster.put(make_node("n1"))
+        cluster.report(cluster.tables.task(first.id), TaskState.SHUTDOWN)
+        cluster.advance()
+    else:
+        cluster.lose_daemons()
+    assert cluster.tables.task(second.id) in cluster.runs()
+
+
 def test_run_that_has_completed_on_a_returning_node_is_not_repeated() -> None:
     cluster = Cluster(spec_of(JOB, "none"))
     cluster.lose_daemons(availability="drain")
