@@ -69,22 +69,25 @@ class AppChange:
         self.after = after
         self.steps = {step.spec.name: step for step in steps}
 
+    def _placed(self, step: ServiceStep) -> list[Task]:
+        """Return the service's tasks that run or are about to. A job has none."""
+        if step.before is None or is_job(step.before.spec):
+            return []
+        return [
+            task
+            for task in self.view.tasks_of_service(step.before.id)
+            if task.wanted and not task.ended and not is_on_down_node(self.view, task)
+            if task.node_id is not None
+        ]
+
     def running(self, step: ServiceStep) -> list[Task]:
         """Return the service's tasks that may answer requests now. A job has none.
 
         In the gap of a stop-first update, those are the tasks that are about to run.
         """
-        if step.before is None or is_job(step.before.spec):
-            return []
-        alive = [
-            task
-            for task in self.view.tasks_of_service(step.before.id)
-            if task.wanted and not task.ended and not is_on_down_node(self.view, task)
-        ]
-        running = [task for task in alive if task.status.state is TaskState.RUNNING]
-        if running or step.before.update is None:
-            return running
-        return [task for task in alive if task.node_id is not None]
+        placed = self._placed(step)
+        running = [task for task in placed if task.status.state is TaskState.RUNNING]
+        return running if running or not (step.before and step.before.update) else placed
 
     def is_in_use(self, step: ServiceStep) -> bool:
         """Whether the service runs, or would wake up for a request."""
@@ -99,15 +102,19 @@ class AppChange:
 
     def old_tasks(self, step: ServiceStep) -> list[Task]:
         """Return the running tasks that end, including those of an unfinished update."""
+        return self._outdated(step, self.running(step))
+
+    def _outdated(self, step: ServiceStep, tasks: list[Task]) -> list[Task]:
         if (service := self.updated(step)) is None:
-            return self.running(step)
-        return list(filter(OutdatedTasks(self.view, service).includes, self.running(step)))
+            return tasks
+        return list(filter(OutdatedTasks(self.view, service).includes, tasks))
 
     @cached_property
     def old_clients(self) -> dict[str, set[frozenset[str]]]:
         """The services whose old version is in use and goes, with the networks of each spec.
 
         During an unfinished update, the old tasks have other networks than their service.
+        A task that is still starting counts, since it may serve before it is replaced.
         """
         return {
             name: {
@@ -116,7 +123,8 @@ class AppChange:
             }
             for name, step in self.steps.items()
             if step.before is not None
-            if (tasks := self.old_tasks(step)) or (step.replaces_tasks and self.is_in_use(step))
+            if (tasks := self._outdated(step, self._placed(step)))
+            or (step.replaces_tasks and self.is_in_use(step))
         }
 
     @staticmethod

@@ -272,3 +272,12 @@ async def database_gets_a_sidecar_that_listens_on_no_port(owner: Owner) -> None:
     await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
     deploy = await owner.deploy({**released(file, "db"), "logs": replace(WORKER, owner="db")})
     assert deploy.ended - deploy.began < 15
+
+
+@history()
+async def backend_changes_its_network_while_its_client_first_starts(owner: Owner) -> None:
+    file = with_backend(changed(SITE, "web", start=3), "web", "api", replace(API, start=0))
+    first = owner.meanwhile(owner.deploy(file))
+    await owner.sees(lambda: owner.story.runs_of("web"))
+    await owner.deploy(moved_to_network(changed(file, "api", start=4), "api", "back"))
+    await first
