@@ -291,19 +291,25 @@ class ServiceDecider:
                 continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
                 awaited += filter(None, [self.awaited(dependency, others)])
-            elif dependency.required and self._needs(dependency):
+            elif dependency.required and self._needs(dependency, other):
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
             self.wait_for(", ".join(awaited))
         return not awaited
 
-    def _needs(self, dependency: Dependency) -> bool:
-        """An unchanged service goes on. A stopped job, or one that awaits a job, stays so."""
+    def _needs(self, dependency: Dependency, other: "ServiceDecider") -> bool:
+        """Whether the failure of `other` holds this service back. An unchanged one goes on.
+
+        A stopped one stays so if it is a job, awaits a job, or `other` was not started.
+        A restore or a recovery starts it even without `other`.
+        """
         if self._planned.action is not Action.KEEP:
             return True
         is_about_job = is_job(self.step.spec) or dependency.condition is Condition.COMPLETED
-        return is_about_job and bool(self.service and is_stopped(self._view, self.service))
+        is_absent = other.service is None or is_stopped(self._view, other.service)
+        is_off = self.service is not None and is_stopped(self._view, self.service)
+        return is_off and (is_about_job or (is_absent and not self._at.rollout.only_starts))
 
     def awaited(self, dependency: Dependency, others: Peers) -> str:
         """Return what a dependency has yet to do; "" if nothing, or if it has failed."""

@@ -5,7 +5,15 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from tests.simulation.lifecycle.project import COMPLETED, HEALTHY
-from tests.simulation.lifecycle.story import AFTERWARDS, RELEASES, REMOVAL, Failure, Story, word
+from tests.simulation.lifecycle.story import (
+    AFTERWARDS,
+    RELEASES,
+    REMOVAL,
+    Command,
+    Failure,
+    Story,
+    word,
+)
 from tests.simulation.releases.seen import End, Kind, Run
 
 SILENT_HOSTS = ("power cut", "reboot", "partition", REMOVAL)
@@ -92,10 +100,26 @@ def _dependencies(story: Story) -> Iterator[Failure]:
             runs = [run for run in story.runs_of(name) if run.ended > command.began]
             if service.is_cron or not runs or not command.began < runs[0].began < command.ended:
                 continue
+            if _is_restart(story, command, runs[0]):
+                continue
             for needed, condition in service.depends_on.items():
                 if not any(_meets(r, condition, runs[0].began) for r in story.runs_of(needed)):
                     sentence = f"`{command}` starts {runs[0]} before {needed} is {condition}"
                     yield Failure(4, "starts-before-dependency", runs[0].began, sentence)
+
+
+def _is_restart(story: Story, command: Command, run: Run) -> bool:
+    """Whether the restart policy repeats an unchanged server that crashed before a command."""
+    earlier = [r for r in story.runs_of(run.service) if r.ended <= command.began]
+    last = max(earlier, key=lambda r: r.ended, default=None)
+    if last is None or last.end is not End.EXITED or not last.exit_code:
+        return False
+    versions = [file.get(run.service) for file in story.files(command.began)[-2:]]
+    is_same = last.program == run.program and versions[0] == versions[-1]
+    restarts = versions[0] is not None and versions[0].restart == "always"
+    # After a stop, for example, it is the command that starts the server.
+    others = [c for c in story.changes(last.ended, run.began) if c is not command]
+    return is_same and restarts and all(other.began < last.began for other in others)
 
 
 def _meets(run: Run, condition: str, time: float) -> bool:

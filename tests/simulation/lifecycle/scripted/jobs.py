@@ -201,3 +201,24 @@ async def seed_without_a_restart_policy_fails(owner: Owner) -> None:
     seed = replace(JOB, restart="", flaw=Flaw.CRASHES, depends_on={"db": STARTED})
     await owner.deploy({"db": DATABASE, "seed": seed})
     await asyncio.sleep(10)
+
+
+@history()
+async def deploy_of_a_stopped_app_skips_a_backend(owner: Owner) -> None:
+    file = with_backend({**MIGRATED, **SITE}, "web", "api", API)
+    file = changed(file, "api", depends_on={"migrate": COMPLETED})
+    await owner.deploy(file)
+    await owner.stop()
+    deploy = await owner.deploy(released(file, "db", flaw=Flaw.CRASHES))
+    assert deploy.says("service api", "Skipped")
+
+
+@history()
+async def deploy_comes_between_two_crashes_of_a_client(owner: Owner) -> None:
+    site = changed(SITE, "web", is_impatient=True, volume="uploads")
+    await owner.deploy(file := with_backend(site, "web", "db", replace(DATABASE, start=12)))
+    await owner.drain("n1")
+    await owner.sees(lambda: all(run.end for run in owner.story.runs))
+    await owner.activate("n1")
+    await owner.sees(lambda: owner.story.runs_of("web")[-1].exit_code)
+    await owner.deploy(file)
