@@ -13,10 +13,11 @@ from manager.state.lifecycle.expected_ports import is_ready_at_start
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
 from manager.state.lifecycle.service_calls import needs
-from manager.state.lifecycle.service_data import has_data
+from manager.state.lifecycle.service_data import has_data, mounts_volume
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
+from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.volume_backups import AppRestore
@@ -84,9 +85,7 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
     first = min(filter(is_wanted_and_running, tasks), key=lambda t: t.reported_at, default=None)
     if first is None:
         starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
-        restore = view.keyed(AppRestore, app_of(dependency.spec.labels))
-        is_held = bool(restore and restore.pending and not restore.has_ended)
-        is_held &= has_data(view, dependency)
+        is_held = _is_stopped_by_restore(view, dependency)
         return is_updating or is_held or any(task.replaces is None for task in starting)
     starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
     has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
@@ -95,6 +94,13 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
     updated_at = status.completed_at if status is not None else None
     is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
     return is_of_update or first.replaces is None
+
+
+def _is_stopped_by_restore(view: View, service: Service) -> bool:
+    restore = view.keyed(AppRestore, app_of(service.spec.labels))
+    if restore is None or restore.state != RestoreState.RUNNING or not restore.has_stopped:
+        return False
+    return any(mounts_volume(view, service, volume.volume) for volume in restore.pending)
 
 
 def _listens_by(view: View, service: Service, running: Task) -> datetime:

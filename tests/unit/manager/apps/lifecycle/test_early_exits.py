@@ -4,10 +4,16 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.verdict import verdict as verdicts
 from manager.orchestration.updates.journal_entries import entries_of
+from manager.state.lifecycle.early_exits import lacked_dependency
+from manager.store.draft import Draft
+from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.spec_journal import Outcome
+from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
+from shoal.model.changes import Create, Update
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import EXIT, after, project, simulated
@@ -111,3 +117,44 @@ async def test_import_that_has_missed_its_deadline_holds_up_no_deploy(shop):
     async with asyncio.timeout(500):
         verdict = await shop.deploy(with_data(db, web=after("crash", "db", "started")))
     assert [failure.service for failure in verdict.failures] == ["db", "web"]
+
+
+@pytest.mark.parametrize(
+    ("volume", "state", "has_stopped", "is_excused"),
+    [
+        ("shop_data", RestoreState.RUNNING, True, True),
+        ("shop_data", RestoreState.RUNNING, False, False),
+        ("shop_data", RestoreState.WAITING, True, False),
+        ("shop_other", RestoreState.RUNNING, True, False),
+    ],
+)
+def test_restore_excuses_exits_only_if_it_has_stopped_the_dependency(
+    volume, state, has_stopped, is_excused
+):
+    @simulated
+    async def run(shop):
+        await shop.deploy(with_data(web=after("web", "db", "started")))
+        (db,), (web,) = (
+            shop.memory.tasks_of_service(shop.service(name).id) for name in ("db", "web")
+        )
+        restored = RestoredVolume(
+            **dict.fromkeys(("repository", "snapshot", "method", "copy", "hostname"), ""),
+            taken_at=db.created_at,
+            name=volume,
+            volume=volume,
+            node_id=db.node_id,
+        )
+        restore = AppRestore(
+            id=AppRestore.id_for("shop"),
+            app="shop",
+            from_app="shop",
+            run="run",
+            state=state,
+            volumes=(restored,),
+            has_stopped=has_stopped,
+        )
+        view, exited = Draft(shop.memory), replace(web, status=EXITED)
+        view.apply([Create(restore), Update(replace(db, status=EXITED)), Update(exited)])
+        assert lacked_dependency(view, exited) is is_excused
+
+    run()
