@@ -122,7 +122,7 @@ def first_start(event: Event, view: View) -> Iterable[str]:
         case ReplicatedVolume():
             return _apps_with(view, Migrations)
         case VolumeClaim() as claim:
-            return _apps_that_lack(view, [claim])
+            return [*_apps_that_lack(view, [claim]), *_apps_with(view, Migrations)]
         case record:
             return (record.id.partition("/")[2],)
 

@@ -24,7 +24,7 @@ from manager.state.lifecycle.first_starts import (
     writes_to,
 )
 from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.lifecycle.service_data import data_names, has_data
+from manager.state.lifecycle.service_data import data_names, has_data, is_data_gone
 from manager.state.serving import is_on_down_node, is_up
 from manager.state.start_failures import start_error
 from manager.state.view import View
@@ -42,7 +42,7 @@ from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.local_volumes import may_be_same
-from shoal.model.volumes.locations import NodeVolumes
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 _INIT_SCRIPTS = "/docker-entrypoint-initdb.d"
 _KILLED = (137, 143)
@@ -226,7 +226,18 @@ def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
         not name.startswith("/") and all(report.lacks(name) for report in reports)
         for name in entry.data
     )
-    return None if is_gone else entry
+    return None if is_gone and not _awaits_removed_node(view, entry) else entry
+
+
+def _awaits_removed_node(view: View, entry: Migration) -> bool:
+    """A removed node reports nothing, but it can come back until a service gives it up."""
+    return any(
+        view.node(claim.node_id) is None
+        and view.service_named(claim.service) is not None
+        and writes_to(entry, [claim.volume])
+        and not is_data_gone(view, claim)
+        for claim in view.all_keyed(VolumeClaim)
+    )
 
 
 def without_volumes(entry: Migration, restored: Collection[str]) -> Migration:

@@ -58,12 +58,19 @@ def _forgotten(story: Story, volume: Volume, work: Work) -> Iterator[Failure]:
     """`status` names an interrupted start, at least until the data is whole or new."""
     later = (other for other in volume.works if other.began > work.began)
     redone = min((other.began for other in later if other.what == work.what), default=inf)
+    gone = min(volume.removed, _replaced_at(story, volume))
     for status in story.commands_of("status"):
-        is_half_done = work.ended + NOTICED < status.began < min(redone, volume.removed)
+        is_half_done = work.ended + NOTICED < status.began < min(redone, gone)
         is_said = status.exit_code != 0 or status.says(word(work.by.service), "interrupted")
         if work.was_cut_off and is_half_done and not is_said:
             sentence = f"`status` does not say that {work} was interrupted"
             yield Failure(3, "interrupted-start-forgotten", status.began, sentence)
+
+
+def _replaced_at(story: Story, volume: Volume) -> float:
+    """Return when a new volume took the place of one on a removed node."""
+    namesakes = (other.created for other in story.volumes if other.name == volume.name)
+    return min((at for at in namesakes if volume.node in story.removed_nodes(at)), default=inf)
 
 
 def _second_migration(story: Story, volume: Volume, work: Work) -> Iterator[Failure]:

@@ -212,3 +212,16 @@ async def migration_without_a_health_check_is_stopped(owner: Owner) -> None:
     await asyncio.sleep(owner.story.runs[-1].began + 1.01 - owner.world.truth.now())
     await owner.stop()
     await owner.status()
+
+
+@history(nodes=2)
+async def node_is_removed_during_an_import(owner: Owner) -> None:
+    await owner.pause("n1")
+    owner.meanwhile(owner.deploy(file := {"db": replace(DATABASE, work=20, has_check=True)}))
+    await owner.sees_work_by("db", release=1)
+    await asyncio.sleep(3)
+    await owner.remove_node("n2")
+    await owner.activate("n1")
+    await owner.status()
+    await owner.deploy(changed(file, "db", abandons="n2"))
+    assert not (await owner.status()).says("interrupted")
