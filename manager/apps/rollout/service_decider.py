@@ -204,12 +204,6 @@ class ServiceDecider:
         )
         is_update = self.step.action is Action.UPDATE
         self.show("Updating" if is_update else "Starting", phase=Phase.WATCHING)
-        if is_update and is_one_shot(self._planned.spec):
-            self._at.notices.append(
-                f"service {self.name} is a job since it exited with status 0, so the deploy"
-                " waits for it to complete. If it should keep running, add restart:"
-                " unless-stopped"
-            )
 
     def _follow_conversion(self) -> None:
         """Keep watching a service that exited with 0 and was converted to a job."""

@@ -16,6 +16,7 @@ from manager.state.lifecycle.waiting_replicas import awaited_silent_node
 from manager.state.stop_times import stop_time
 from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.apps.first_starts import Migration
+from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, job_schedule, runs_in_utc
 from shoal.model.objects import Node, Service, Task
@@ -71,7 +72,9 @@ def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
         has_hooks = POST_START in run_options(task.service_spec.labels)
         hooks = "post_start hooks, " if has_hooks else ""
         return Wait(f"waiting for its {hooks}health check or port")
-    return Wait("waiting for the job to complete" if _is_running_job(task) else "")
+    if _is_running_job(task):
+        return Wait("waiting for the job to complete", _advice_on_job(task))
+    return Wait()
 
 
 def wait_for_stop(view: View, tasks: Iterable[Task]) -> Wait:
@@ -112,6 +115,17 @@ def _wait_for_run(view: View, task: Task) -> Wait | None:
 
 def _is_running_job(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and is_job(task.service_spec)
+
+
+def _advice_on_job(task: Task) -> str:
+    """A service that Shoal has made a job may be a worker, which never completes."""
+    if not is_one_shot(task.service_spec):
+        return ""
+    return (
+        f"service {short_name(task.service_spec)} is a job since it exited with status 0, so"
+        " Shoal waits for it to complete. If it should keep running, add restart:"
+        " unless-stopped and deploy again"
+    )
 
 
 def _silent_node(view: View, task: Task) -> Node | None:

@@ -151,6 +151,14 @@ class Story:
         """Whether a service has had a property in any file so far, and so may still have it."""
         return any(name in file and has(file[name]) for file in self.files(until))
 
+    def awaits_former_worker(self, command: Command) -> bool:
+        """Whether it waits for a worker that exited with 0, and has named the way out."""
+        return any(
+            command.says(word(run.service), "is a job since", "restart: unless-stopped")
+            for run in self.runs
+            if run.program.recycles and run.exit_code == 0 and run.ended < command.began
+        )
+
     def removed_nodes(self, until: float = inf) -> set[str]:
         return {f.node for f in self.faults if f.kind == REMOVAL and f.began <= until}
 

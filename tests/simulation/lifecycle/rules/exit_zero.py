@@ -160,6 +160,8 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
         return  # an orphan may hold a port or a volume
     if "--preview" in command.flags and command.says(_NO_PREVIEW):
         return  # not every change can have a preview
+    if story.awaits_former_worker(command) and command.says("it became a job", "runs on"):
+        return  # only the owner can say that it is a server
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
     if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):

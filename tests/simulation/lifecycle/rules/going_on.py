@@ -10,6 +10,8 @@ from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story
 
 LONGEST = 300.0
 """No command that has the last word takes more seconds, with these programs."""
+_JOB_WAIT = 600.0
+"""How long the manual lets a deploy wait for a service that Shoal has made a job."""
 _NOTHING_TO_DO = {
     "rollback": "no earlier version that worked|nothing to roll back",
     "restore": "has no backup|nothing to restore|is on a down or removed node",
@@ -23,9 +25,10 @@ def check(story: Story) -> Iterator[Failure]:
     for command in story.commands_of("deploy", "rollback", "restore", "stop", "node rm"):
         if not story.has_last_word(command):
             continue
-        if min(command.ended, story.ended) > command.began + LONGEST:
-            sentence = f"`{command}` has not ended after {LONGEST:g} s"
-            yield Failure(5, "command-never-ends", command.began + LONGEST, sentence)
+        longest = LONGEST + (_JOB_WAIT if story.awaits_former_worker(command) else 0)
+        if min(command.ended, story.ended) > command.began + longest:
+            sentence = f"`{command}` has not ended after {longest:g} s"
+            yield Failure(5, "command-never-ends", command.began + longest, sentence)
         elif command.exit_code == 1 and not _may_fail(story, command):
             sentence = f"`{command}` fails: {command.result}"
             yield Failure(5, "command-does-not-take-over", command.ended, sentence)

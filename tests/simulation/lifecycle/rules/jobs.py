@@ -149,7 +149,8 @@ def _workers(story: Story) -> Iterator[Failure]:
     for command in story.commands_of("scale", *RELEASES):
         for name in {run.service for run in story.runs if run.program.recycles}:
             runs = story.runs_of(name)
-            has_exited = any(r.end is End.EXITED and r.ended < command.began for r in runs)
+            exits = (r.ended for r in runs if r.end is End.EXITED and r.ended < command.began)
+            has_exited = any(run.began < at < run.ended for at in exits for run in runs)
             others_work = any(run.runs_at(command.began) for run in runs)
             is_refused = command.exit_code == 1 and command.says(word(name), "job")
             if has_exited and others_work and is_refused:

@@ -84,3 +84,16 @@ async def managers_lose_their_quorum_during_a_deploy(owner: Owner) -> None:
     for node in ("n1", "n2", "n3"):
         owner.meanwhile(owner.suffer("partition", node, 20))
     await deploy
+
+
+@history()
+async def deploy_finds_a_worker_running_as_a_job(owner: Owner) -> None:
+    await owner.deploy(file := {"worker": replace(WORKER, replicas=2, restart="", recycles=12)})
+    await owner.scale("worker", 1)
+    await asyncio.sleep(5)
+    owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(15)
+    owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(10)
+    assert owner.story.commands[-1].says("restart: unless-stopped")
+    await owner.deploy(changed(file, "worker", restart="unless-stopped"))
