@@ -179,7 +179,11 @@ def _is_room_coming(view: View, load: Load, task: Task, demand: Demand) -> bool:
     These are the tasks that stop, whose successors have a node, or that give way to the app.
     """
     app = app_of(task.service_spec.labels)
-    canaries = {c.candidate for c in view.all_keyed(Canary) if c.app == app and c.gives_way}
+    canaries = {
+        canary.candidate
+        for canary in view.all_keyed(Canary)
+        if canary.app == app and (canary.gives_way or canary.has_ended)
+    }
     placed = [t for t in view.tasks() if t.status.state >= TaskState.ASSIGNED and not t.ended]
     replaced = {other.replaces for other in placed if other.wanted}
     leaving = [
