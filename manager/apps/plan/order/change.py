@@ -62,9 +62,20 @@ class Circumstances(NamedTuple):
 
 
 class AppChange:
-    """The steps of a plan. `view` is the cluster before them, and `after` with their specs."""
+    """The steps of a plan. `view` is the cluster before them, and `after` with their specs.
 
-    def __init__(self, view: View, after: Tables, steps: Iterable[ServiceStep]) -> None:
+    With `counts_starting`, a service whose tasks are all still starting counts as running.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        after: Tables,
+        steps: Iterable[ServiceStep],
+        *,
+        counts_starting: bool = False,
+    ) -> None:
+        self._counts_starting = counts_starting
         self.view = view
         self.after = after
         self.steps = {step.spec.name: step for step in steps}
@@ -87,7 +98,8 @@ class AppChange:
         """
         placed = self._placed(step)
         running = [task for task in placed if task.status.state is TaskState.RUNNING]
-        return running if running or not (step.before and step.before.update) else placed
+        counts_placed = self._counts_starting or (step.before and step.before.update)
+        return running if running or not counts_placed else placed
 
     def is_in_use(self, step: ServiceStep) -> bool:
         """Whether the service runs, or would wake up for a request."""

@@ -9,7 +9,7 @@ from manager.apps.plan.order.early_requests import kept_route_gap
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.state.kept_networks import aliases_of, described, missing_in, names_on
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.apps.warnings import downtime_warning
 from shoal.model.defaults import (
     endpoint_of,
@@ -20,13 +20,22 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.formats.wording import first_names
+from shoal.model.rollouts import AppRollout
 from shoal.model.sidecars import network_owner, owner_names
 
 _NAMED = 5
 
 
 def downtime(change: AppChange, known: Circumstances, drops: Drops) -> list[str]:
-    """Return a warning for each gap in which a service that answers requests now will not."""
+    """Return a warning for each gap in which a service that answers requests now will not.
+
+    Tasks that an unfinished rollout is starting may answer by the time that their step begins.
+    """
+    apps = {app_of(step.spec.labels) for step in change.steps.values()}
+    rollouts = (change.view.keyed(AppRollout, app) for app in apps)
+    if any(rollout is not None and rollout.is_running for rollout in rollouts):
+        steps = change.steps.values()
+        change = AppChange(change.view, change.after, steps, counts_starting=True)
     forecast = _Forecast(change, known, drops)
     return [
         downtime_warning(short_name(step.spec), gap)
