@@ -5,6 +5,7 @@ import random
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 from manager.operations.waking import Waker
 from shoal.common.clock import monotonic
@@ -97,14 +98,23 @@ class Visitors:
         self.visits.append(Visit(url, node, sent, monotonic(), reply))
 
     async def get(self, node: NodeID, url: str) -> Reply:
-        """Send a request to a node, and wait while it is held."""
-        sent = monotonic()
+        """Send a request to a node, and wait while it is held.
+
+        A Traefik that has stopped gets no new routes. If one of its held requests fails, the
+        reply names the service for which it has waited, and not a task of the outdated routes.
+        """
+        sent, held = monotonic(), Reply(HELD)
 
         def attempt() -> Reply:
+            nonlocal held
             if url.startswith(":"):
                 return self.through_mesh(node, int(url[1:]))
             self.traefiks[node].reload()
             reply = self.traefiks[node].request(url, is_read=True)
+            if reply.status == HELD:
+                held = reply
+            elif held.name and not reply.is_ok and not self.traefiks[node].runs:
+                return replace(held, status=502, miss=Miss.NO_TASK)
             is_late = reply == Reply(HELD) and monotonic() >= sent + _INGRESS_HOLD
             return NO_SERVER if is_late else reply
 

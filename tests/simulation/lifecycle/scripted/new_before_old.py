@@ -281,3 +281,29 @@ async def backend_changes_its_network_while_its_client_first_starts(owner: Owner
     await owner.sees(lambda: owner.story.runs_of("web"))
     await owner.deploy(moved_to_network(changed(file, "api", start=4), "api", "back"))
     await first
+
+
+@history()
+async def mode_changes_while_the_first_tasks_start(owner: Owner) -> None:
+    file = changed(SHOP, "web", start=5, has_check=True, depends_on={"api": "healthy"})
+    owner.meanwhile(owner.deploy(file := changed(file, "api", start=3, has_check=True)))
+    await asyncio.sleep(5)
+    await owner.deploy(changed(released(file, "api", start=15), "web", replicas=0))
+
+
+@history(nodes=2)
+async def promoted_service_needs_the_room_of_its_preview(owner: Owner) -> None:
+    await owner.deploy(file := changed(SITE, "web", memory=5, published=8000))
+    await owner.deploy(released(file, "web"), "--preview")
+    promotion = await owner.promote()
+    assert not promotion.says("stops each old task first")
+
+
+@history(nodes=2)
+async def node_is_drained_while_its_requests_wait_for_the_database(owner: Owner) -> None:
+    file = with_backend(SITE, "web", "db", replace(DATABASE, node="n2", start=20))
+    await owner.deploy(file)
+    deploy = owner.meanwhile(owner.deploy(released(file, "db")))
+    await asyncio.sleep(6)
+    await owner.drain("n1")
+    await deploy
