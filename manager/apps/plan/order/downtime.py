@@ -56,7 +56,6 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
 
 def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
     """Return why the service is without a task for a while; "" if it is not."""
-    name = step.spec.name
     if step.action is Action.RECREATE and step.before and not is_job(step.spec):
         old, new = (mode_of(spec).value for spec in (step.before.spec, step.spec))
         return f"a change from {old} to {new} removes the service, and creates it again"
@@ -64,7 +63,7 @@ def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str
         return f"it leaves the network namespace of {left}, whose old tasks lose it at once"
     is_update = step.action is Action.UPDATE
     replaces_all = is_update and len(change.old_tasks(step)) == len(change.running(step))
-    if replaces_all and (why := why_all_stop(change, step, is_in_place=name in known.in_place)):
+    if replaces_all and (why := why_all_stop(change, known, step)):
         return why
     owners = () if step.action is Action.REMOVE else owner_names(step.spec)
     for owner in filter(None, map(change.steps.get, owners)):
@@ -154,7 +153,7 @@ class _Forecast:
         left = {network: () for network in order.kept if network not in own}
         if not left or order.keeps_earlier:
             return
-        if why := why_all_stop(change, step, is_in_place=name in self._known.in_place):
+        if why := why_all_stop(change, self._known, step):
             networks = described(change.view, step.spec, left)
             yield f"it restarts at the end to leave {networks}: {why}"
 

@@ -223,7 +223,7 @@ class Drops:
             return False
         if has_fixed_address(step.before.spec):
             return False
-        stops = why_all_stop(self._change, step, is_in_place=step.spec.name in known.in_place)
+        stops = why_all_stop(self._change, known, step)
         return known.is_held or not (stops or keeps_data(view, step))
 
 

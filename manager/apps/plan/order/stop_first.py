@@ -1,6 +1,6 @@
 """Says why an update leaves a service without a running task. Pure."""
 
-from manager.apps.plan.order.change import AppChange
+from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
@@ -52,14 +52,12 @@ def gets_first_volume(change: AppChange, step: ServiceStep) -> bool:
     )
 
 
-def why_all_stop(change: AppChange, step: ServiceStep, *, is_in_place: bool) -> str:
-    """Return why new tasks for the service mean downtime, with advice; "" if they do not.
-
-    `is_in_place`: no node has room for a new task beside the old one.
-    """
+def why_all_stop(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
+    """Return why new tasks for the service mean downtime, with advice; "" if they do not."""
     service, running = change.updated(step), change.running(step)
-    if service is None or not running or _gets_new_owner(change, step):
+    if service is None or not running or _gets_new_owner(change, known, step):
         return ""
+    is_in_place = step.spec.name in known.in_place
     spec, count = step.spec, len(running)
     if mode_of(spec) is Mode.REPLICATED:
         count = min(count, replicas_of(spec))
@@ -80,11 +78,23 @@ def why_all_stop(change: AppChange, step: ServiceStep, *, is_in_place: bool) -> 
     return f"{tasks} before the new one starts, because {cause}"
 
 
-def _gets_new_owner(change: AppChange, step: ServiceStep) -> bool:
-    """Such a sidecar moves with its owner, whose order then decides."""
+def _gets_new_owner(change: AppChange, known: Circumstances, step: ServiceStep) -> bool:
+    """Such a sidecar moves with its owner, whose order then decides.
+
+    A preview or a held canary has its dependencies updated first. Their sidecars wait for the
+    promotion, and are then updated alone.
+    """
     owner = change.steps.get(network_owner(step.spec))
-    is_changed = owner is not None and owner.action is not Action.KEEP
-    return owner is not None and is_changed and (owner.replaces_tasks or owner.before is None)
+    if owner is None or owner.action is Action.KEEP:
+        return False
+    if known.is_held and _has_dependent(change, owner):
+        return False
+    return owner.replaces_tasks or owner.before is None
+
+
+def _has_dependent(change: AppChange, owner: ServiceStep) -> bool:
+    others = (step for step in change.steps.values() if not is_sidecar(step.spec))
+    return any(wait.service == owner.spec.name for step in others for wait in step.depends_on)
 
 
 def _has_node_ports(spec: ServiceSpec) -> bool:

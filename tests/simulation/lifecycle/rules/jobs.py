@@ -109,13 +109,17 @@ def _dependencies(story: Story) -> Iterator[Failure]:
 
 
 def _is_restart(story: Story, command: Command, run: Run) -> bool:
-    """Whether the restart policy repeats an unchanged server that crashed before a command."""
+    """Whether the restart policy repeats a server that crashed before a command.
+
+    The command cannot have started it: either the server is unchanged, or its old program runs.
+    """
     earlier = [r for r in story.runs_of(run.service) if r.ended <= command.began]
     last = max(earlier, key=lambda r: r.ended, default=None)
     if last is None or last.end is not End.EXITED or not last.exit_code:
         return False
     versions = [file.get(run.service) for file in story.files(command.began)[-2:]]
-    is_same = last.program == run.program and versions[0] == versions[-1]
+    is_old = versions[-1] is not None and versions[-1].release != run.program.release
+    is_same = last.program == run.program and (is_old or versions[0] == versions[-1])
     restarts = versions[0] is not None and versions[0].restart == "always"
     # After a stop, for example, it is the command that starts the server.
     others = [c for c in story.changes(last.ended, run.began) if c is not command]

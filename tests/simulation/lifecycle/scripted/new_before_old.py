@@ -307,3 +307,11 @@ async def node_is_drained_while_its_requests_wait_for_the_database(owner: Owner)
     await asyncio.sleep(6)
     await owner.drain("n1")
     await deploy
+
+
+@history()
+async def preview_changes_a_backend_and_its_sidecar(owner: Owner) -> None:
+    await owner.deploy(file := with_sidecar(SHOP, "api"))
+    file = released(released(released(file, "web"), "api"), "side", start=2)
+    await owner.deploy(file, "--preview")
+    await owner.promote()
