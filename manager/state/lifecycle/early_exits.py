@@ -74,7 +74,7 @@ def _has_crashed(view: View, service: Service) -> bool:
 
 
 def _was_down(view: View, dependency: Service, at: datetime) -> bool:
-    """Whether an update, a start or a restore had left a service without a ready task.
+    """Whether an update, a start, a move or a restore had left a service without a ready task.
 
     A crash does not count: a dependency that keeps crashing would excuse exits for ever.
     """
@@ -93,7 +93,14 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
         return False
     updated_at = status.completed_at if status is not None else None
     is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
-    return is_of_update or first.replaces is None
+    return is_of_update or first.replaces is None or _follows_move(view, first)
+
+
+def _follows_move(view: View, task: Task) -> bool:
+    """Whether the task replaces an equal one that a drain or its host has ended."""
+    before = view.task(task.replaces) if task.replaces is not None else None
+    is_equal = before is not None and before.spec_version == task.spec_version
+    return before is not None and is_equal and not ended_by_itself(before)
 
 
 def _is_stopped_by_restore(view: View, service: Service) -> bool:
@@ -106,12 +113,14 @@ def _is_stopped_by_restore(view: View, service: Service) -> bool:
 def _listens_by(view: View, service: Service, running: Task) -> datetime:
     """A task without a health check also counts as ready once the wait for its port is over.
 
-    Without an old task there is no such wait, so a rollout gives a database that time.
+    Without an old task there is no such wait. So a database gets that time if it has moved, or
+    if the rollout has started it.
     """
     spec = running.service_spec
-    if running.replaces is None and is_ready_at_start(spec) and has_data(view, service):
+    if is_ready_at_start(spec) and has_data(view, service):
         rollout = view.keyed(AppRollout, app_of(spec.labels))
-        if rollout and rollout.is_running and rollout.created_at <= running.created_at:
+        is_recent = rollout and rollout.is_running and rollout.created_at <= running.created_at
+        if (is_recent and running.replaces is None) or _follows_move(view, running):
             return running.reported_at + timedelta(seconds=LISTEN_SECONDS)
     is_closed = parse_cause(running.status.message).kind is Why.STARTED_WITHOUT_PORTS
     return running.reported_at + (DEPENDENCY_START if is_closed else timedelta())

@@ -19,6 +19,8 @@ from tests.simulation.releases.seen import End, Kind, Run
 SILENT_HOSTS = ("power cut", "reboot", "partition", REMOVAL)
 """The faults during which a host does not answer."""
 
+_NODE_COMMANDS = ("drain", "pause", "activate")
+
 
 def check(story: Story) -> Iterator[Failure]:
     jobs = [run for run in story.runs if run.program.kind is Kind.JOB]
@@ -122,7 +124,8 @@ def _is_restart(story: Story, command: Command, run: Run) -> bool:
     is_same = last.program == run.program and (is_old or versions[0] == versions[-1])
     restarts = versions[0] is not None and versions[0].restart == "always"
     # After a stop, for example, it is the command that starts the server.
-    others = [c for c in story.changes(last.ended, run.began) if c is not command]
+    changes = story.changes(last.ended, run.began)
+    others = [c for c in changes if c is not command and c.verb not in _NODE_COMMANDS]
     return is_same and restarts and all(other.began < last.began for other in others)
 
 

@@ -41,7 +41,9 @@ def _wrong_ports(story: Story, command: Command) -> Iterator[Failure]:
         if is_own and run.program.flaw is Flaw.WRONG_PORT and command.began < run.began:
             is_waiting = not run.has_check and due < min(run.ended, command.ended, story.ended)
             is_named = command.says(rf"\b{run.port}\b|bad gateway", until=due)
-            if is_waiting and not is_named and not story.has_broken_node(run.began, due):
+            is_cut_off = command.says("no manager answers", until=due)
+            is_excused = is_cut_off or story.has_broken_node(run.began, due)
+            if is_waiting and not is_named and not is_excused:
                 sentence = f"`{command}` does not say that {run} listens on {run.port}"
                 yield Failure(5, "wrong-port-not-named", due, sentence)
 

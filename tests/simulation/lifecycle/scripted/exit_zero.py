@@ -171,3 +171,14 @@ async def restore_stops_the_database_under_a_starting_client(owner: Owner) -> No
     owner.meanwhile(owner.restore())
     await asyncio.sleep(0.4)
     await owner.deploy(released(file, "web"), "--no-canary")
+
+
+@history(nodes=2)
+async def client_is_updated_just_after_its_database_has_returned(owner: Owner) -> None:
+    database = replace(DATABASE, has_check=False, start=12, node="n2")
+    client = {"api": replace(API, has_check=False, is_impatient=True, node="n1")}
+    await owner.deploy(file := with_backend(client, "api", "db", database))
+    await asyncio.sleep(40)
+    await owner.drain("n2")
+    await owner.activate("n2")
+    assert (await owner.deploy(released(file, "api"))).exit_code == 0
