@@ -67,6 +67,7 @@ NEED_A_PLUGIN = {"plugin mounts"}
 NO_LOOPS = {
     "heartbeats.<locals>.send": "it ends with its request",
     "guarded.<locals>.watch": "it ends with its backup job, which reports the error",
+    "_Watch.run": "it ends with the copy that it guards, which reports the error",
     "_to_backend": "it ends with its UDP flow",
     "_to_client": "it ends with its UDP flow",
     "ManagedPlugins._keep_running": "it is the restart policy of a plugin's process",

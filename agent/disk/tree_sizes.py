@@ -8,12 +8,15 @@ engine and the API.
 import asyncio
 import contextlib
 import os
+import stat
 from pathlib import Path
 from weakref import WeakValueDictionary
 
 from shoal.common.clock import monotonic
+from shoal.model.volumes.room import CopySize
 
 _MAX_THREADS = 2
+_MAY_BE_PREALLOCATED = 1 << 20
 
 
 class _Measurement:
@@ -78,6 +81,52 @@ def measure_files(directory: Path) -> tuple[int, int]:
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(entry.path)
     return size, len(inodes)
+
+
+def copy_size(directory: Path) -> CopySize:
+    """Return the room for a copy that keeps holes and hard links. The files may be in use."""
+    expected, least, files = 0, 0, 0
+    linked = set[int]()
+    pending = [str(directory)]
+    while pending:
+        with contextlib.suppress(OSError), os.scandir(pending.pop()) as entries:
+            for entry in entries:
+                with contextlib.suppress(OSError):  # deleted in the meantime
+                    status = entry.stat(follow_symlinks=False)
+                    if stat.S_ISDIR(status.st_mode):
+                        pending.append(entry.path)
+                    elif status.st_ino in linked:
+                        continue
+                    elif status.st_nlink > 1:
+                        linked.add(status.st_ino)
+                    files += 1
+                    expected += status.st_blocks * 512
+                    least += _written_bytes(entry.path, status)
+    return CopySize(expected=max(expected, least), least=least, files=files)
+
+
+def _written_bytes(path: str, status: os.stat_result) -> int:
+    """Count neither holes nor room that is only reserved: a copy leaves out both."""
+    if not stat.S_ISREG(status.st_mode):
+        return 0
+    if status.st_blocks * 512 < _MAY_BE_PREALLOCATED:
+        return min(status.st_size, status.st_blocks * 512)
+    written = offset = 0
+    with contextlib.ExitStack() as stack:
+        # A container may have put a device or a pipe there, which must not be opened.
+        stack.callback(os.close, handle := os.open(path, os.O_PATH | os.O_NOFOLLOW))
+        if not os.path.samestat(found := os.fstat(handle), status):
+            return 0
+        if not stat.S_ISREG(found.st_mode):  # it has got the number of the deleted file
+            return 0
+        flags = os.O_RDONLY | os.O_NONBLOCK
+        stack.callback(os.close, file := os.open(f"/proc/self/fd/{handle}", flags))
+        with contextlib.suppress(OSError):  # no data follows
+            while offset < status.st_size:
+                start = os.lseek(file, offset, os.SEEK_DATA)
+                offset = os.lseek(file, start, os.SEEK_HOLE)
+                written += offset - start
+    return written
 
 
 def _size_of_file(entry: os.DirEntry[str], seen: set[tuple[int, int]]) -> int:

@@ -7,10 +7,13 @@ from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import structlog
 from aiohttp import web
 
 from agent.api.cluster import WORKER, ClusterGateway
+from agent.disk.room_guard import room_guard
+from agent.disk.tree_sizes import copy_size
 from agent.engine.engine import Engine
 from agent.engine.files.volume_use import check_no_copy
 from agent.engine.volume_replacement import (
@@ -29,6 +32,7 @@ from agent.volumes.records import check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
+from shoal.common.linux.disk_space import room_of
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.files.project_binds import SeedState
@@ -37,6 +41,7 @@ from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
     NotFound,
+    ResourceExhausted,
     not_a_manager,
 )
 from shoal.model.services.dockerenv import VolumeUsers, with_users
@@ -67,7 +72,14 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_STATUS)
     async def use(self, call: Call) -> web.StreamResponse:
-        return call.json(await self._use(call.text("name")))
+        use = await self._use(name := call.text("name"))
+        size = None
+        if call.flag("measure") and use.exists:
+            async with self._engine.replicated.using(name):
+                files = Path(plain_volume(self._engine, name).mountpoint)
+                size = await self._volumes.on_files(name, partial(copy_size, files))
+        room = await asyncio.to_thread(room_of, self._volumes.directory)
+        return call.json(msgspec.structs.replace(use, room=room, size=size))
 
     @handles(shoal_routes.VOLUME_DOCKERENV)
     async def dockerenv_users(self, call: Call) -> web.StreamResponse:
@@ -127,12 +139,18 @@ class VolumeArchiveHandlers:
             for key, _, value in (label.partition("=") for label in call.texts("label"))
         }
         await self._check_replaceable(call)
-        async with staging_directory(self._engine) as staged:
-            users = await archives.unpack(call.chunks(1 << 18), staged)
-            labels = with_users({}, users) | labels
-            check = partial(self._check_replaceable, call)
-            async with replacement(self._engine, name, staged, labels, check) as replace:
-                await replace()
+        try:
+            async with staging_directory(self._engine) as staged:
+                async with room_guard(staged, f"a copy of volume {name}"):
+                    users = await archives.unpack(call.chunks(1 << 18), staged)
+                labels = with_users({}, users) | labels
+                check = partial(self._check_replaceable, call)
+                async with replacement(self._engine, name, staged, labels, check) as replace:
+                    await replace()
+        except ResourceExhausted:
+            async for _ in call.chunks(1 << 18):  # the sender reads the error only at its end
+                continue
+            raise
         return call.empty()
 
     @handles(shoal_routes.VOLUME_USE)

@@ -1,16 +1,49 @@
-"""When a disk counts as full, and the warning for it in `docker info` and `shoal doctor`."""
+"""When a disk counts as full, the room that is left until then, and the warning for it."""
 
 import os
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from shoal.common.linux.mountinfo import mounts
+from shoal.model.volumes.room import DiskRoom
+
 _FULL_FRACTION = 0.01
 _FULL_BYTES = 200 * 10**6
+_COMPRESSING = frozenset({"bcachefs", "btrfs", "f2fs", "zfs"})
 ADVICE = "delete unused images; `docker system df` shows what else uses space"
 
 
 def is_full(free: int, total: int) -> bool:
     """Whether so few bytes are free that the disk counts as full."""
-    return free < min(total * _FULL_FRACTION, _FULL_BYTES)
+    return free < _reserve_of(total)
+
+
+def _reserve_of(total: int) -> int:
+    return int(min(total * _FULL_FRACTION, _FULL_BYTES))
+
+
+def room_in(found: os.statvfs_result, reserve: int = 0) -> DiskRoom:
+    """Return what a copy may take until the disk is full, or has `reserve` bytes left."""
+    spare_files = max(found.f_favail - int(found.f_files * _FULL_FRACTION), 0)
+    return DiskRoom(
+        free=found.f_bavail * found.f_frsize,
+        reserve=max(_reserve_of(found.f_blocks * found.f_frsize), reserve),
+        usable_files=spare_files if found.f_files else None,
+    )
+
+
+def room_of(directory: Path, reserve: int = 0) -> DiskRoom:
+    """Like `room_in`, for the disk of a directory that need not exist yet. Blocking."""
+    existing = next(path for path in (directory, *directory.parents) if path.exists())
+    room = room_in(os.statvfs(existing), reserve)
+    return replace(room, may_compress=_may_compress(existing))
+
+
+def _may_compress(directory: Path) -> bool:
+    point = file_system_of(directory)
+    kinds = [mount.filesystem for mount in mounts() if mount.mount_point == point]
+    return bool(kinds) and kinds[-1] in _COMPRESSING
 
 
 def file_system_of(directory: Path) -> Path:

@@ -8,6 +8,7 @@ from msgspec import field
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
+from shoal.model.volumes.room import CopySize, DiskRoom
 
 HOLD_TIME = timedelta(seconds=30)
 
@@ -24,6 +25,8 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     """The state of a volume on one node.
 
     `disk_used`: the bytes in use on its file system, a quick upper estimate of its size.
+    `room`: what is free on the disk of the node's volumes, also if this one does not exist.
+    `size`: what a copy of it takes; only with the flag `measure`, which visits every file.
     """
 
     exists: bool = False
@@ -32,6 +35,9 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     users: tuple[VolumeUser, ...] = ()
     disk_used: int | None = None
     is_replicated: bool = False
+    # COMPAT(peer 0.6): An older agent reports neither.
+    room: DiskRoom | None = None
+    size: CopySize | None = None
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):

@@ -546,7 +546,7 @@ DEFINITION_RESTORE_FOLLOW = Route(
 
 # Volumes; `?name=` selects the volume, and `&node=` another node
 VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)
-"""Inspect the volume `?name=`, optionally on `&node=`."""
+"""Inspect the volume `?name=`, optionally on `&node=`; with `&measure=1`, also its size."""
 VOLUME_REMOVE = Route("DELETE", "/shoal/v1/volume", ADMIN)
 """Remove a volume."""
 VOLUME_BACKUP = Route(
