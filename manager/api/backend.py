@@ -19,6 +19,7 @@ from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
+from shoal.common.host.running_copies import RunningCopies
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 
@@ -44,6 +45,7 @@ class Backend:
     agents: AgentConnector
     ask_agent: AskAgent
     backups: Backups
+    copies: RunningCopies
     dns: DnsOutside
     resolve: Resolve
     run_git_job: RunGitJob

@@ -80,6 +80,8 @@ from manager.store.single_manager import SingleManager
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.clock import Clock, monotonic
 from shoal.common.host.config import HostConfig
+from shoal.common.host.host_problems import HostProblems
+from shoal.common.host.running_copies import RunningCopies
 from shoal.common.pki.identity import CurrentIdentity, IdentityStore
 from shoal.model.errors import Internal
 from shoal.model.ids import NodeID
@@ -198,6 +200,8 @@ class ManagerParts:
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
         self.image_hosts = ImageHosts(memory, env.agents, env.config.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)
+        reports = HostProblems(env.config.run) if env.host is not None else None
+        self.copies = RunningCopies("manager", clock, reports)
         self.steadiness = Steadiness(kv, memory, self.commit, clock, node)
         self.lease = lease = ManagerLease(kv, rng, self.steadiness.session_ttl)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
@@ -247,6 +251,7 @@ class ManagerParts:
             agents=env.agents,
             ask_agent=env.ask_agent,
             backups=env.backups,
+            copies=self.copies,
             dns=env.dns,
             resolve=env.resolve,
             run_git_job=env.run_git_job,

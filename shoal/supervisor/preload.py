@@ -59,6 +59,7 @@ SHARED_MODULES = (
     "shoal.common.cluster.vital_files",
     "shoal.common.host.damaged_files",
     "shoal.common.host.host_problems",
+    "shoal.common.host.running_copies",
     "shoal.common.host.share_watch",
     "shoal.common.host.spare_copies",
     "shoal.common.host.store_socket",

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import shoal
+from shoal.common.aio.copy_watch import watching_processes
 
 # Python would recompile a script on every start, a fifth of a short script's run time.
 _RUN_FROM_BYTECODE = (
@@ -34,11 +35,13 @@ async def child_process(
 
     On exit the program is killed, with all other processes of its session. `kill_seconds`
     limits the wait for that: no signal can kill a process blocked on an unresponsive file
-    server. `options` are passed to `asyncio.create_subprocess_exec`.
+    server. `options` are passed to `asyncio.create_subprocess_exec`. If the caller is a
+    watched copy, the program's activity counts as its progress.
     """
     process = await asyncio.create_subprocess_exec(*command, start_new_session=True, **options)
     try:
-        yield process
+        with watching_processes(lambda: (process.pid,)):
+            yield process
     finally:
         if process.returncode is None:
             # macOS returns EPERM for a group whose processes have just exited.

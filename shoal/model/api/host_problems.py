@@ -5,6 +5,7 @@ from datetime import datetime
 
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.volumes.copy_progress import RunningCopy
 
 OF_DISK = "disk/"
 """Begins the ID of the problem that a disk refuses writes."""
@@ -39,6 +40,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
         reason: the cause and its effects, in sentences.
         since: set by the first report.
         file_system: the mount point of a disk that is full.
+        copy: the work that has stalled.
     """
 
     id: str
@@ -50,3 +52,4 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     remedies: tuple[Remedy, ...] = ()
     since: datetime | None = None
     file_system: str = ""
+    copy: RunningCopy | None = None
