@@ -47,6 +47,11 @@ class StepState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     blamed_task: str = ""
     failure: ServiceFailure | None = None
 
+    @property
+    def has_given_up(self) -> bool:
+        """Whether the service has failed, or will have when its rollback has ended."""
+        return self.phase is Phase.FAILED or bool(self.rolls_back_for)
+
 
 OVERRIDDEN = 0
 """As a step's `spec_version`: no service has this one, so every manager sees a change."""

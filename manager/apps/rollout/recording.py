@@ -163,13 +163,14 @@ def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[C
 
 
 def _includes(operations: Operations, stored: AppRollout, wanted: AppRollout) -> bool:
-    """Whether the stored rollout is under way, and does all that the wanted one would."""
+    """Whether the stored rollout can still succeed, and does all that the wanted one would."""
 
     def logins(rollout: AppRollout) -> Mapping[str, str]:
         return open_logins(operations.sealer, rollout).new
 
     return (
         stored.is_running
+        and not any(step.now.has_given_up for step in stored.services.values())
         and not lost_rights(operations.memory, stored)
         and (stored.app_version, stored.canary) == (wanted.app_version, wanted.canary)
         and wanted.timeout in (0, stored.timeout)
