@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.history.versions import running_rollout, unwritten_services
 from manager.apps.plan.planner import service_change
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.arrivals import arriving
@@ -58,6 +59,7 @@ from shoal.model.defaults import image_of, image_registry, mode_of
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
+from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why
@@ -332,6 +334,18 @@ class StartWriter(SpecWriter):
     ) -> None:
         super().__init__(operations, clock, app)
         self._repeated = repeated
+        self._earlier = self._memory.keyed(AppRollout, app)
+
+    def _check_no_later_deploy(self, step: ServiceStep) -> None:
+        """A restart would end the canary of a deploy that has begun, or was repeated, since."""
+        rollout, earlier = running_rollout(self._memory, self._app), self._earlier
+        if rollout is None or step.spec.name not in unwritten_services(self._memory, rollout):
+            return
+        if not earlier or (earlier.uid, earlier.requests) != (rollout.uid, rollout.requests):
+            raise Conflict(
+                f"service {short_name(step.spec)} is left to a later deploy, which changes it"
+                f" for version {rollout.app_version}"
+            )
 
     @override
     async def apply(self, step: ServiceStep) -> None:
@@ -341,6 +355,7 @@ class StartWriter(SpecWriter):
                 raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
             self._check_not_overridden(step, service)
             if step.action is Action.UPDATE:
+                self._check_no_later_deploy(step)
                 spec, is_written = self._refreshed(step), was_written(view, service)
                 return (Update(_restarted(view, service, spec, now, is_in_rollout=is_written)),)
             if is_asleep(view, service):

@@ -182,3 +182,32 @@ async def client_is_updated_just_after_its_database_has_returned(owner: Owner) -
     await owner.drain("n2")
     await owner.activate("n2")
     assert (await owner.deploy(released(file, "api"))).exit_code == 0
+
+
+@history()
+async def deploy_comes_before_a_restart_has_reached_its_service(owner: Owner) -> None:
+    await owner.deploy(file := changed(SHOP, "api", start=4))
+    restart = owner.meanwhile(owner.restart())
+    await asyncio.sleep(1)
+    assert (await owner.deploy(released(file, "web"))).exit_code == 0
+    assert (await restart).says("web is left to a later deploy")
+
+
+@history()
+async def deploy_is_repeated_before_a_restart_has_reached_its_canary(owner: Owner) -> None:
+    await owner.deploy(file := changed(SHOP, "api", start=4))
+    owner.meanwhile(owner.deploy(file := released(file, "web")))
+    await asyncio.sleep(3)
+    owner.meanwhile(owner.restart())
+    await asyncio.sleep(1)
+    assert (await owner.deploy(file)).exit_code == 0
+
+
+@history(nodes=2)
+async def deploy_is_repeated_while_its_first_try_is_rolled_back(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", replace(DATABASE, node="n2")))
+    await owner.drain("n2")
+    owner.meanwhile(owner.deploy(file := released(file, "db")))
+    await owner.sees(lambda: owner.story.commands[-1].says("Rolling back"))
+    await owner.activate("n2")
+    assert (await owner.deploy(file)).exit_code == 0
