@@ -1,5 +1,8 @@
 """Reads a service's place in the order of its app's running rollout. Pure."""
 
+from collections.abc import Mapping
+from typing import NamedTuple
+
 from manager.state.view import View
 from shoal.model.apps.change_order import RolloutOrder, StepOrder
 from shoal.model.apps.versions import app_of
@@ -12,16 +15,30 @@ from shoal.model.states import UpdateOrder
 _NO_ORDER = StepOrder()
 
 
+class RunningOrder(NamedTuple):
+    """A running rollout, and the orders of its services by their full names."""
+
+    rollout: AppRollout
+    orders: Mapping[str, StepOrder]
+
+
+def running_order(view: View, app: str) -> RunningOrder | None:
+    """Return None unless the app has a running rollout with a record of its order."""
+    if not app or (record := view.keyed(RolloutOrder, app)) is None:
+        return None
+    # COMPAT(peer 0.6): A leader before 0.7 ends a rollout without deleting the record.
+    rollout = view.keyed(AppRollout, app)
+    if rollout is None or not rollout.is_running or rollout.uid != record.rollout:
+        return None
+    return RunningOrder(rollout, record.services)
+
+
 def order_of(view: View, name: str) -> StepOrder:
     """Return the order of the service with this name; the defaults if no rollout has one."""
     service = view.service_named(name)
     app = app_of(service.spec.labels) if service is not None else ""
-    if not app or (record := view.keyed(RolloutOrder, app)) is None:
-        return _NO_ORDER
-    # COMPAT(peer 0.6): A leader before 0.7 ends a rollout without deleting the record.
-    rollout = view.keyed(AppRollout, app)
-    is_current = rollout is not None and rollout.is_running and rollout.uid == record.rollout
-    return record.services.get(name, _NO_ORDER) if is_current else _NO_ORDER
+    running = running_order(view, app)
+    return running.orders.get(name, _NO_ORDER) if running is not None else _NO_ORDER
 
 
 def is_stateless(spec: ServiceSpec) -> bool:

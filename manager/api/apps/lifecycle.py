@@ -67,7 +67,7 @@ class LifecycleHandlers:
         scope = await restart_scope(self._operations, call.parts["app"], request.services)
         risks = await self._risks(call, request, scope.followers)
         work = Start(self._operations, self._clock, *selection, restarts=True, scope=scope)
-        return await _run(call, work, risks, request.confirmed)
+        return await _run(call, work, risks, request.confirmed, await work.downtime(self._ask))
 
     @handles(shoal_routes.APP_SCALE)
     async def scale(self, call: Call) -> web.StreamResponse:
@@ -143,6 +143,7 @@ async def _run(
     work: Start | Stop,
     risks: tuple[RiskyChange, ...] = (),
     confirmed: tuple[str, ...] | None = None,
+    downtime: Iterable[str] = (),
 ) -> web.StreamResponse:
     """Risks are warnings, unless the client has offered to ask its user."""
     await work.check()
@@ -150,7 +151,7 @@ async def _run(
     if risks and confirmed is not None:
         await send(DeployEvent(unconfirmed=risks))
         return response
-    for notice in warning_notices(risk.message for risk in risks):
+    for notice in warning_notices((*(risk.message for risk in risks), *downtime)):
         await send(DeployEvent(notice=notice))
     await work.run(send)
     return response

@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.api_views.slow_starts import interruption_warnings
@@ -14,6 +15,7 @@ from manager.apps.commands.ended_choice import EndedChoice, choose_ended
 from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.history.history_store import read_history
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
+from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.reporting.progress import (
@@ -36,6 +38,7 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.role_table import command_for
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
+from manager.store.tables import tables_of
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
@@ -115,6 +118,12 @@ class Start:
         await self._operations.checks.admit(
             [Update(s.before) for s in steps if s.before and s.action is not Action.KEEP]
         )
+
+    async def downtime(self, ask: AskAgent) -> list[str]:
+        """Return a warning for each gap that the restart makes certain."""
+        steps = [step for step in self._steps.values() if step.action is not Action.CREATE]
+        copy = await asyncio.to_thread(tables_of, self._memory.objects())
+        return await update_downtime(copy, steps, ask, self._clock.now(), self._operations.ids)
 
     async def run(self, send: Send) -> None:
         """Start the services, sending progress events and then the result."""

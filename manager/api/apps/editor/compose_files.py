@@ -30,6 +30,7 @@ from manager.apps.history.versions import missing_app, stored_versions
 from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.preview import difference, ingress_notices, preview
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
 from manager.apps.services.service_specs import named, resolved
@@ -317,7 +318,8 @@ class SourceHandlers:
         if not shown.changes:
             return shown
         stored = resolved(today, spec, service)
-        gaps = await update_downtime(today, service, stored, self._ask_agent, now, ids)
+        step = ServiceStep(action=Action.UPDATE, spec=stored, before=service)
+        gaps = await update_downtime(today, [step], self._ask_agent, now, ids)
         return replace(shown, notices=(*shown.notices, *warning_notices(gaps)))
 
     async def _pinned(self, intent: Edit, services: Sequence[Service]) -> Edit:

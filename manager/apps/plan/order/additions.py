@@ -90,10 +90,11 @@ class _Additions:
     def _present_spec(self, step: ServiceStep) -> ServiceSpec | None:
         """A service is still new while an earlier deploy waits for its first task."""
         view, before = self._change.view, step.before
-        if before is None or self._change.is_in_use(step):
-            return before.spec if before else None
-        has_worked = working_spec(view, before, entries_of(view, before)) is not None
-        return before.spec if has_worked or not readiness_of(view, before).coming else None
+        if before is None:
+            return None
+        tasks = readiness_of(view, before)
+        has_worked = tasks.running or working_spec(view, before, entries_of(view, before))
+        return before.spec if has_worked or not tasks.coming else None
 
     def steps(self) -> dict[str, ServiceStep]:
         change = self._change

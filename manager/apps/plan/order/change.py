@@ -62,44 +62,28 @@ class Circumstances(NamedTuple):
 
 
 class AppChange:
-    """The steps of a plan. `view` is the cluster before them, and `after` with their specs.
+    """The steps of a plan. `view` is the cluster before them, and `after` with their specs."""
 
-    With `counts_starting`, a service whose tasks are all still starting counts as running.
-    """
-
-    def __init__(
-        self,
-        view: View,
-        after: Tables,
-        steps: Iterable[ServiceStep],
-        *,
-        counts_starting: bool = False,
-    ) -> None:
-        self._counts_starting = counts_starting
+    def __init__(self, view: View, after: Tables, steps: Iterable[ServiceStep]) -> None:
         self.view = view
         self.after = after
         self.steps = {step.spec.name: step for step in steps}
+        self.app = next((app_of(step.spec.labels) for step in self.steps.values()), "")
 
-    def _placed(self, step: ServiceStep) -> list[Task]:
-        """Return the service's tasks that run or are about to. A job has none."""
+    def running(self, step: ServiceStep) -> list[Task]:
+        """Return the tasks that may answer requests when the step begins. A job has none.
+
+        While no task of the service runs yet, those are the ones that have a node.
+        """
         if step.before is None or is_job(step.before.spec):
             return []
-        return [
+        placed = [
             task
             for task in self.view.tasks_of_service(step.before.id)
             if task.wanted and not task.ended and not is_on_down_node(self.view, task)
             if task.node_id is not None
         ]
-
-    def running(self, step: ServiceStep) -> list[Task]:
-        """Return the service's tasks that may answer requests now. A job has none.
-
-        In the gap of a stop-first update, those are the tasks that are about to run.
-        """
-        placed = self._placed(step)
-        running = [task for task in placed if task.status.state is TaskState.RUNNING]
-        counts_placed = self._counts_starting or (step.before and step.before.update)
-        return running if running or not counts_placed else placed
+        return [task for task in placed if task.status.state is TaskState.RUNNING] or placed
 
     def is_in_use(self, step: ServiceStep) -> bool:
         """Whether the service runs, or would wake up for a request."""
@@ -114,19 +98,15 @@ class AppChange:
 
     def old_tasks(self, step: ServiceStep) -> list[Task]:
         """Return the running tasks that end, including those of an unfinished update."""
-        return self._outdated(step, self.running(step))
-
-    def _outdated(self, step: ServiceStep, tasks: list[Task]) -> list[Task]:
         if (service := self.updated(step)) is None:
-            return tasks
-        return list(filter(OutdatedTasks(self.view, service).includes, tasks))
+            return self.running(step)
+        return list(filter(OutdatedTasks(self.view, service).includes, self.running(step)))
 
     @cached_property
     def old_clients(self) -> dict[str, set[frozenset[str]]]:
         """The services whose old version is in use and goes, with the networks of each spec.
 
         During an unfinished update, the old tasks have other networks than their service.
-        A task that is still starting counts, since it may serve before it is replaced.
         """
         return {
             name: {
@@ -135,8 +115,7 @@ class AppChange:
             }
             for name, step in self.steps.items()
             if step.before is not None
-            if (tasks := self._outdated(step, self._placed(step)))
-            or (step.replaces_tasks and self.is_in_use(step))
+            if (tasks := self.old_tasks(step)) or (step.replaces_tasks and self.is_in_use(step))
         }
 
     @staticmethod
@@ -210,8 +189,8 @@ class AppChange:
     @cached_property
     def present_callers(self) -> Mapping[str, list[Service]]:
         """By service, those that call it now."""
-        app = app_of(next(iter(self.steps.values())).spec.labels)
-        services, waits = self.view.services_of_app(app), stored_dependencies(self.view, app)
+        services = self.view.services_of_app(self.app)
+        waits = stored_dependencies(self.view, self.app)
         callees = Callees(self.view, (service.spec for service in services))
         callers: dict[str, list[Service]] = {}
         for service in services:

@@ -1,6 +1,6 @@
 """Forecasts the downtime that a plan cannot avoid. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import published_ports
@@ -9,7 +9,7 @@ from manager.apps.plan.order.early_requests import kept_route_gap
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.state.kept_networks import aliases_of, described, missing_in, names_on
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import downtime_warning
 from shoal.model.defaults import (
     endpoint_of,
@@ -20,28 +20,31 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.formats.wording import first_names
-from shoal.model.rollouts import AppRollout
 from shoal.model.sidecars import network_owner, owner_names
 
 _NAMED = 5
 
 
 def downtime(change: AppChange, known: Circumstances, drops: Drops) -> list[str]:
-    """Return a warning for each gap in which a service that answers requests now will not.
-
-    Tasks that an unfinished rollout is starting may answer by the time that their step begins.
-    """
-    apps = {app_of(step.spec.labels) for step in change.steps.values()}
-    rollouts = (change.view.keyed(AppRollout, app) for app in apps)
-    if any(rollout is not None and rollout.is_running for rollout in rollouts):
-        steps = change.steps.values()
-        change = AppChange(change.view, change.after, steps, counts_starting=True)
+    """Return a warning for each gap that the plan causes, or takes over from another."""
     forecast = _Forecast(change, known, drops)
-    return [
+    own = [
         downtime_warning(short_name(step.spec), gap)
         for step in change.steps.values()
         for gap in forecast.gaps(step)
     ]
+    inherited = (
+        downtime_warning(
+            key, f"{_cut_off(change, clients)}, because of an earlier, unfinished change"
+        )
+        for key, clients in drops.still_lost.items()
+    )
+    return [*own, *inherited]
+
+
+def _cut_off(change: AppChange, clients: Iterable[str]) -> str:
+    names = first_names([short_name(change.steps[name].spec) for name in clients], _NAMED)
+    return f"the old tasks of {names} cannot reach it until they are replaced"
 
 
 def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceStep) -> bool:
@@ -143,11 +146,9 @@ class _Forecast:
         change, name = self._change, step.spec.name
         order, own = self._drops.orders[name], aliases_of(step.spec)
         if lost := self._drops.lost.get(name):
-            clients = [short_name(change.steps[client].spec) for client in order.cuts_off]
             dropped = described(change.view, step.spec, lost)
             yield (
-                f"the old tasks of {first_names(clients, _NAMED)} cannot reach it until they"
-                f" are replaced, because it cannot keep {dropped}. To"
+                f"{_cut_off(change, order.cuts_off)}, because it cannot keep {dropped}. To"
                 " avoid that, list the old and the new one under networks for one deploy"
             )
         left = {network: () for network in order.kept if network not in own}

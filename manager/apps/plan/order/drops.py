@@ -29,6 +29,7 @@ from manager.state.kept_networks import (
     names_on,
 )
 from manager.state.lifecycle.roles import is_reachable
+from manager.state.rollout_order import running_order
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
 from shoal.model.apps.change_order import NamesByNetwork
@@ -51,6 +52,8 @@ class Drops:
         first: the dropped services that go before others although they may be needed, each
             with the reason.
         lost: by service, the networks and aliases that clients need, but it cannot keep.
+        still_lost: by the name of a service in the project, the clients whose old tasks have
+            lost it in the rollout that this plan supersedes.
         orders: the result for each step.
     """
 
@@ -59,6 +62,7 @@ class Drops:
         self._known = known
         self.first: dict[str, str] = {}
         self.lost: dict[str, NamesByNetwork] = {}
+        self.still_lost: dict[str, list[str]] = {}
         self.orders = {name: step.order for name, step in change.steps.items()}
         for step in change.steps.values():
             if step.action is Action.REMOVE:
@@ -68,6 +72,7 @@ class Drops:
         for step in change.steps.values():
             if step.action in (Action.UPDATE, Action.KEEP):
                 self._drop_names(step)
+        self._inherit_losses()
 
     def _set(self, name: str, **fields: object) -> None:
         self.orders[name] = replace(self.orders[name], **fields)
@@ -207,6 +212,33 @@ class Drops:
         for network in dropped:
             if clients := sorted({other for other, networks in losing if network in networks}):
                 yield network, clients
+
+    def _inherit_losses(self) -> None:
+        """Take over the gaps that the app's running rollout has opened, and not yet closed."""
+        change = self._change
+        if (earlier := running_order(change.view, change.app)) is None:
+            return
+        rollout, orders = earlier
+        for name, order in orders.items():
+            clients = [
+                client
+                for client in order.cuts_off
+                if rollout.services[client].now.phase is not Phase.SUCCEEDED
+                if self._has_lost(client, name)
+            ]
+            if not clients or name in self.lost or name in self.first:
+                continue
+            self.still_lost[rollout.services[name].key] = clients
+            if name in change.steps:
+                self._set(name, cuts_off=tuple(clients))
+
+    def _has_lost(self, client: str, name: str) -> bool:
+        """Whether a client has old tasks without a network on which the service is now."""
+        service = self._change.view.service_named(name)
+        present: NamesByNetwork = {}
+        if service is not None:
+            present = merged(aliases_of(service.spec), kept_aliases(self._change.view, service))
+        return any(own.isdisjoint(present) for own in self._change.old_clients.get(client, ()))
 
     def _can_keep(self, step: ServiceStep, identity: str) -> bool:
         """Leaving a network later replaces the tasks again, which must cost no second stop.

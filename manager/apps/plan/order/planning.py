@@ -35,7 +35,6 @@ from shoal.model.ids import IdSource
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import OVERLAP
 from shoal.model.sidecars import is_sidecar
-from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
 from shoal.model.stored_causes import NO_ROOM, parse_cause
 
@@ -72,18 +71,15 @@ def _may_start_first(target: Target) -> frozenset[str]:
 
 
 async def update_downtime(
-    view: Tables,
-    before: Service,
-    spec: ServiceSpec,
-    ask: AskAgent,
-    now: datetime,
-    ids: IdSource,
+    view: Tables, steps: Sequence[ServiceStep], ask: AskAgent, now: datetime, ids: IdSource
 ) -> list[str]:
-    """Return the warnings about downtime for the preview of one service's update."""
-    step = ServiceStep(action=Action.UPDATE, spec=spec, before=before)
-    updated = replace(before, spec=spec, spec_version=before.spec_version + 1)
-    ordering = _Ordering(view, [Update(updated)], now, ids)
-    _, warnings = await ordering.of([step], Circumstances(), ask)
+    """Return the warnings about downtime for updates that have no plan, such as a restart."""
+    changes = [
+        Update(replace(step.before, spec=step.spec, spec_version=step.before.spec_version + 1))
+        for step in steps
+        if step.before is not None and step.action is Action.UPDATE
+    ]
+    _, warnings = await _Ordering(view, changes, now, ids).of(steps, Circumstances(), ask)
     return warnings
 
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import dropwhile
 
-from tests.simulation.lifecycle.project import NODE_MEMORY
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     RELEASES,
@@ -200,13 +199,6 @@ def _sidecar_is_not_scaled(outage: Outage) -> bool:
     return outage.reply.miss is Miss.NO_SIDECAR and outage.reply.caller.slot != 1
 
 
-def _restart_must_stop_first(outage: Outage) -> bool:
-    is_large = outage.story.ever(
-        outage.lost, outage.began, lambda s: 2 * s.memory > NODE_MEMORY
-    )
-    return (outage.stops_first or is_large) and bool(outage.commands("restart"))
-
-
 def _task_cannot_leave_its_node(outage: Outage) -> bool:
     """A drain stops tasks that cannot move, and moves a single stop-first task with a gap."""
     story, began = outage.story, outage.began
@@ -232,7 +224,6 @@ EXCUSES = (
     _only_successor_is_broken,
     _new_backend_is_starting,
     _sidecar_is_not_scaled,
-    _restart_must_stop_first,
     _task_cannot_leave_its_node,
 )
 

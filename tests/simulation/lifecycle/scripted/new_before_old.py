@@ -315,3 +315,33 @@ async def preview_changes_a_backend_and_its_sidecar(owner: Owner) -> None:
     file = released(released(released(file, "web"), "api"), "side", start=2)
     await owner.deploy(file, "--preview")
     await owner.promote()
+
+
+@history()
+async def deploys_come_while_old_tasks_have_lost_their_database(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    owner.meanwhile(owner.deploy(file := moved_to_network(file, "db", "back")))
+    await owner.sees(lambda: any(run.is_canary for run in owner.story.runs))
+    second = owner.meanwhile(owner.deploy(file := {**file, "worker": WORKER}))
+    await asyncio.sleep(1)
+    third = await owner.deploy(released(file, "worker"))
+    for deploy in (await second, third):
+        assert deploy.says("downtime: service db: the old tasks of web cannot reach it")
+    assert not (await owner.deploy(released(file, "web"))).says("downtime")
+
+
+@history()
+async def deploy_comes_while_old_tasks_have_lost_a_renamed_database(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", replace(DATABASE, start=8)))
+    owner.meanwhile(owner.deploy(file := renamed(file, "db", "store"), "--remove-orphans"))
+    await owner.sees(lambda: owner.story.runs_of("store"))
+    deploy = await owner.deploy({**file, "worker": WORKER})
+    assert deploy.says("downtime: service db: the old tasks of web cannot reach it")
+
+
+@history()
+async def app_with_a_database_is_restarted(owner: Owner) -> None:
+    await owner.deploy(with_backend(SITE, "web", "db", DATABASE))
+    restart = await owner.restart()
+    assert restart.announced(restart.began + 0.5) == {"db"}
+    assert not (await owner.restart("web")).says("downtime")

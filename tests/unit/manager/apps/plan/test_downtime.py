@@ -9,6 +9,7 @@ from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.history.settings import VARIABLE
 from manager.apps.plan.order.planning import update_downtime
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import with_force_update
 from manager.store.tables import tables_of
 from shoal.model.api.apps.deploys import DeployRequest
@@ -238,7 +239,8 @@ async def test_review_of_one_service_announces_its_gap(shop):
     before, operations = shop.service("web"), shop.manager.operations
     today, now = tables_of(shop.memory.objects()), shop.manager.clock.now()
     restarted = with_force_update(before.spec, 1)
-    (gap,) = await update_downtime(today, before, restarted, shop.answer, now, operations.ids)
+    step = ServiceStep(action=Action.UPDATE, spec=restarted, before=before)
+    (gap,) = await update_downtime(today, [step], shop.answer, now, operations.ids)
     assert gap.startswith("downtime: service web: it is unavailable until")
 
 
