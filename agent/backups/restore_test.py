@@ -63,6 +63,10 @@ _NO_ACCESS = re.compile(
 )
 
 
+class _NoAccess(Unavailable):
+    """A restored server refuses Shoal's client."""
+
+
 class RestoreTest:
     """One test. `restore` fetches and loads a snapshot as for a real restore."""
 
@@ -127,16 +131,29 @@ class RestoreTest:
         if (kind := job.format) and kind in DATABASES and kind not in (d.format for d in found):
             found += filter(None, [await asyncio.to_thread(directory_of, files, kind)])
         self._report("checking the files")
-        checked = [await restored_files.check_files(files)]
+        checked = await restored_files.check_files(files)
+        return "; ".join([checked, *await self._read_databases(found, files)])
+
+    async def _read_databases(self, found: Iterable[DataDirectory], files: Path) -> list[str]:
+        """An own dump passes once it is loaded: Shoal's client may not fit its server."""
+        checked = []
+        if is_own_dump := self._job.restore.format is DumpFormat.CUSTOM:
+            checked.append("the service's restore command loaded the dump")
         for database in found:
             if (server := self._server_of(database.format)) is not None:
-                checked.append(await self._read(database, server, files))
-            elif database.format is not DumpFormat.REDIS:  # whose file may be a user's copy
+                try:
+                    checked.append(await self._read(database, server, files))
+                except _NoAccess as error:
+                    if not is_own_dump:
+                        raise
+                    checked.append(f"its content was not read: {printable(str(error))}")
+            # A file of Redis may be a user's copy.
+            elif not is_own_dump and database.format is not DumpFormat.REDIS:
                 raise Unavailable(
                     "the files were restored, but no service that writes to the volume has an"
                     f" image of {DATABASES[database.format].name} to read them with"
                 )
-        return "; ".join(checked)
+        return checked
 
     async def _isolated(self, loader: DumpLoader) -> DumpLoader:
         if (memory := await asyncio.to_thread(_available_memory) // 2) < _LEAST_MEMORY:
@@ -180,7 +197,7 @@ class RestoreTest:
                 await script.run()
             except FailedPrecondition as error:
                 if job.format is not found.format and _NO_ACCESS.search(str(error)):
-                    raise Unavailable(f"Shoal cannot sign in to the server: {error}") from error
+                    raise _NoAccess(f"Shoal cannot sign in to the server: {error}") from error
                 raise
             # A server that lacks the restored directory has made an empty database elsewhere.
             pids = await self._engine.runtime.pids(container.id)

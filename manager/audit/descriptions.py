@@ -56,12 +56,14 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.backups.known_directories import KnownDirectories
 from shoal.model.backups.passphrases import FormerSchedule
 from shoal.model.backups.recreation import Recreation, RecreationProgress
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.restore_tests import RestoreTestRecord
 from shoal.model.backups.take_over import TakenOver
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.verification import RepositorySizes
 from shoal.model.backups.volume_backups import AppRestore, VolumeBackupRecord
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -126,6 +128,7 @@ _NOT_LOGGED = (
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
+    *(KnownDirectories, RepositorySizes),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
     *(RolloutOrder, KeptNetworks),

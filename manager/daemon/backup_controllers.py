@@ -41,7 +41,10 @@ def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.saving import ImageBackups
 
     images = ImageBackups(_image_tools(m, c))
-    return ScheduledBackups(m.memory, c.commit, m.env.backups.save, m.clock, images).reconcile
+    backups = m.env.backups
+    return ScheduledBackups(
+        m.memory, c.commit, backups.save, m.clock, images, backups.mark
+    ).reconcile
 
 
 def image_restore(m: ManagerParts, c: Context) -> Reconcile:

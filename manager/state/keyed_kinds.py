@@ -58,12 +58,14 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.backups.known_directories import KnownDirectories
 from shoal.model.backups.passphrases import FormerSchedule, OldPassphrases
 from shoal.model.backups.recreation import Recreation, RecreationProgress
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.backups.take_over import PendingTakeOver, TakenOver
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.verification import RepositorySizes, VerificationLimit
 from shoal.model.backups.volume_backups import (
     AppRestore,
     DatabaseBackup,
@@ -289,6 +291,9 @@ KINDS = (
     Kind(FormerSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(RequestedBackups, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(KnownDirectories, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(RepositorySizes, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(VerificationLimit, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(Recreation, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
     Kind(RecreationProgress, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster

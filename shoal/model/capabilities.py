@@ -63,6 +63,7 @@ class Capability(Enum):
     GZIP_STEPS = "0.6", "sharing compressed build steps"
     VOLUME_OPTIONS = "0.6", "changing the options of a volume"
     BACKUP_FILES = "0.7", "reading files from a backup"
+    VERIFY_LIMIT = "0.7", "a limit for the checks of backups"
     ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"
     PREPARED_MOVES = "0.7", "a rebalance that fetches its image before it stops a task"

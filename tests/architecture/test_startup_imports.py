@@ -35,3 +35,7 @@ _IMPORTED_AT_FIRST_USE = {
 @pytest.mark.parametrize("program", _IMPORTED_AT_FIRST_USE)
 def test_program_starts_without_importing_optional_features(program: str) -> None:
     assert not imported_by([program]) & _IMPORTED_AT_FIRST_USE[program]
+
+
+def test_copy_command_starts_without_sqlite() -> None:
+    assert "sqlite3" not in imported_by(["shoal.cli.cp.receiving"])

@@ -13,6 +13,7 @@ class Repository:
         self.saved: dict[str, tuple[Snapshot, str]] = {}
         self.is_damaged = False
         self.turns: list[int] = []
+        self.size = self.most_bytes = 0
         self.prunes = 0
         self.listings = 0
 
@@ -27,7 +28,11 @@ class Repository:
     async def record_size(self, _snapshot, _size):
         """The snapshot already has its size."""
 
-    async def verify(self, turn):
+    async def data_size(self):
+        return self.size
+
+    async def verify(self, turn, most_bytes):
+        self.most_bytes = most_bytes
         if self.is_damaged:
             raise RepositoryDamaged("a pack is missing")
         self.turns.append(turn)

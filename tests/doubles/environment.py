@@ -137,6 +137,9 @@ class RecordedBackups:
         self._outside.backups.append(self._manager)
         return f"{schedule.spec.destination.location}/{len(self._outside.backups)}"
 
+    async def mark(self, _: object) -> dict:
+        return {}
+
     def _missing(self, *_: object) -> NoReturn:
         raise Unimplemented("simulated hosts have no backup files")
 

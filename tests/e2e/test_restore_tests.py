@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -73,7 +74,7 @@ def app(cluster: Cluster, tmp_path: Path) -> Iterator[App]:
     left = cluster.docker(HOST, "ps", "-aq", "--filter=label=shoal.backup.loading")
     shoal(cluster, HOST, "backup", "off")
     shoal(cluster, HOST, "rm", "shop", "--volumes", "--yes")
-    cluster.run(HOST, "rmi", "-f", images.POSTGRES, images.MARIADB, images.REDIS)
+    cluster.run(HOST, "rmi", "-f", images.POSTGRES, images.MARIADB, images.REDIS, "own-db:15")
     assert not left
 
 
@@ -103,6 +104,19 @@ def test_postgres_backup_passes_until_its_dump_cannot_be_loaded(app: App) -> Non
     eventually(lambda: app.cluster.containers_on(HOST, "shop_db"), lambda found: not found)
     assert " files " in app.shoal("app", "backup", "shop", status=1)
     assert "PostgreSQL started, with tables: 1, rows: 500" in app.test()
+
+
+def test_own_dump_of_an_unknown_image_passes(app: App) -> None:
+    add_image = partial(images.import_postgres, name="own-db:15", is_recognized=False)
+    app.deploy(POSTGRES.replace(images.POSTGRES, "own-db:15"), add_image, *PSQL, "SELECT 1")
+    app.cluster.docker(
+        *(HOST, "service", "update", "--detach", "shop_db"),
+        "--label-add=shoal.backup.dump=pg_dump -U postgres --format=custom --compress=0",
+        "--label-add=shoal.backup.restore=pg_restore -U postgres -d postgres --exit-on-error",
+    )
+    app.schedule()
+
+    assert "the service's restore command loaded the dump" in app.test()
 
 
 def test_mariadb_backup_passes_with_its_rows(app: App) -> None:

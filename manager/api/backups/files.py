@@ -1,6 +1,5 @@
 """Lists and downloads files from backups: HTTP handlers over `manager.backup.browsing`."""
 
-import asyncio
 import posixpath
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,6 +15,7 @@ from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_download
 from manager.backup.browsing import choice
 from manager.backup.browsing.backup_tree import BackupTree, Download
+from manager.backup.browsing.read_slots import ReadSlots
 from manager.backup.browsing.rights import check_reader
 from manager.backup.volumes.catalog import saved_of_app
 from manager.backup.volumes.node_volumes import NodeVolumes
@@ -32,16 +32,13 @@ from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,
     InvalidArgument,
-    ResourceExhausted,
+    NotFound,
 )
 from shoal.model.volumes.copy_progress import CONTENT_SIZE
 
 _log = structlog.get_logger(__name__)
 
 _PAGE_ENTRIES = 20_000
-_READS_AT_ONCE = 4
-"""Each runs restic, which holds the index of its repository in memory."""
-_UNREAD_SECONDS = 1800.0
 
 
 class BackupFileHandlers:
@@ -51,7 +48,7 @@ class BackupFileHandlers:
         self._backend = backend
         self._memory = backend.operations.memory
         self._storages = storages_of(backend)
-        self._reads = asyncio.Semaphore(_READS_AT_ONCE)
+        self._reads = ReadSlots()
 
     @handles(shoal_routes.APP_BACKUP_FILES)
     async def list_files(self, call: Call) -> web.StreamResponse:
@@ -75,7 +72,8 @@ class BackupFileHandlers:
             return relayed
         async with self._opened(call.parts["app"], wanted, "read-files") as (tree, path):
             name = posixpath.basename(choice.normalized(wanted.path)) or tree.origin.volume
-            return await _Sender(call, tree.origin, await tree.download(path, name)).send()
+            download = await tree.download(path, name)
+            return await _Sender(call, tree.origin, download, self._reads).send()
 
     async def _relay(self, call: Call) -> web.StreamResponse | None:
         await self._backend.read(call)
@@ -93,17 +91,15 @@ class BackupFileHandlers:
                 "there is no backup schedule, so the destination is unknown: an admin sets one"
                 " with `shoal backup schedule WHEN --to PLACE --volumes`"
             )
-        if self._reads.locked():
-            raise ResourceExhausted(
-                f"the leader is reading {_READS_AT_ONCE} backups already: try again when one"
-                " of those copies has ended"
-            )
-        async with self._reads, self._storages.open(None) as repositories:
-            names = await repositories.volumes()
+        async with self._reads.taken(), self._storages.open(None) as repositories:
+            names = await repositories.folders()
             location = choice.locate(view, app, wanted, names)
             if location.repository not in names:
                 raise choice.not_backed_up(view, app, wanted)
-            repository = await repositories.open(location.repository)
+            try:
+                repository = await repositories.open(location.repository)
+            except NotFound as error:
+                raise choice.not_backed_up(view, app, wanted) from error
             snapshots = await repository.snapshots()
             if not (saved := list(saved_of_app(app, location.repository, snapshots))):
                 raise choice.not_backed_up(view, app, wanted)
@@ -134,7 +130,10 @@ class _Sender:
     A later error is the last frame of a `framed` response, and breaks the connection of others.
     """
 
-    def __init__(self, call: Call, origin: BackupOrigin, download: Download) -> None:
+    def __init__(
+        self, call: Call, origin: BackupOrigin, download: Download, reads: ReadSlots
+    ) -> None:
+        self._reads = reads
         self._call = call
         self._download = download
         self._is_raw, self._is_framed = call.flag("raw"), call.flag("framed")
@@ -161,7 +160,7 @@ class _Sender:
 
     async def _write(self, data: bytes | memoryview, kind: int = frames.STDOUT) -> None:
         stream = await self._begun()
-        async with asyncio.timeout(_UNREAD_SECONDS):
+        async with self._reads.waiting_for_client():
             await stream.write(frames.frame(kind, bytes(data)) if self._is_framed else data)
 
     async def _begun(self) -> Stream:

@@ -1,5 +1,6 @@
 """Creates backup files and prunes old scheduled ones at their destination."""
 
+import errno
 from collections.abc import AsyncIterator, Container
 from datetime import datetime
 
@@ -7,6 +8,7 @@ import msgspec
 import structlog
 
 from manager.backup.cluster.snapshot import take_snapshot
+from manager.backup.storage.directory_check import mark_directory
 from manager.backup.storage.places import OpenStorage
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
@@ -15,7 +17,8 @@ from shoal.common.backup.file_names import file_name, prefix_of, times_of
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.cluster_backups import BackupSchedule, Credentials
+from shoal.model.backups.known_directories import KnownDirectory
+from shoal.model.cluster_backups import BackupSchedule, Credentials, Destination
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ClusterID
 
@@ -58,13 +61,27 @@ class BackupFiles:
         destination = schedule.spec.destination
         name = self._name(self._clock.now())
         async with self._open(destination, credentials, self._clock) as storage:
-            await storage.write(name, self.content(credentials.passphrase))
-            earlier = [n for n in map(self._name, await self._times(storage)) if n < name]
-            for old in sorted(earlier, reverse=True)[schedule.spec.keep - 1 :]:
-                is_own = restored_at is None or old >= self._name(restored_at)
-                if is_own and old not in wanted:
-                    await _delete_if_allowed(storage, old)
+
+            async def prune(kept: int) -> None:
+                earlier = [n for n in map(self._name, await self._times(storage)) if n < name]
+                for old in sorted(earlier, reverse=True)[kept:]:
+                    is_own = restored_at is None or old >= self._name(restored_at)
+                    if is_own and old not in wanted:
+                        await _delete_if_allowed(storage, old)
+
+            try:
+                await storage.write(name, self.content(credentials.passphrase))
+            except FailedPrecondition as error:
+                if getattr(error.__cause__, "errno", None) in (errno.ENOSPC, errno.EDQUOT):
+                    await prune(schedule.spec.keep)  # a lower `keep` makes room for the retry
+                raise
+            await prune(schedule.spec.keep - 1)
         return f"{destination.location.rstrip('/')}/{name}"
+
+    async def mark(self, destination: Destination) -> KnownDirectory:
+        """Mark a destination that is a directory."""
+        async with self._open(destination, Credentials(), self._clock) as storage:
+            return await mark_directory(storage, destination.location)
 
     async def times_at(self, source: BackupSource) -> list[datetime]:
         async with self._open(source.destination, source.credentials, self._clock) as storage:

@@ -15,7 +15,8 @@ from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.cluster_backups import BackupSchedule, Verification
+from shoal.model.backups.known_directories import KnownDirectory
+from shoal.model.cluster_backups import BackupSchedule, Destination, Verification
 from shoal.model.ids import ClusterID
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ class Backups:
         """Return the only way in which a manager reaches the places of backups."""
         from manager.backup.storage.places import open_guarded
 
-        return partial(open_guarded, self._view)
+        return partial(open_guarded, self._view, host=self._config.hostname)
 
     async def _files(self) -> "BackupFiles":
         await import_in_thread("manager.backup.cluster.files")
@@ -92,6 +93,12 @@ class Backups:
             schedule, restored_at, wanted
         )
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
+
+    async def mark(self, destination: Destination) -> dict[str, KnownDirectory]:
+        """Mark a directory, and return it by this host's name; nothing for a bucket."""
+        if not destination.location.startswith("/"):
+            return {}
+        return {self._config.hostname: await (await self._files()).mark(destination)}
 
     async def times_at(self, source: BackupSource) -> list[datetime]:
         """Return when this cluster's files at a place were written, the oldest first."""

@@ -1,6 +1,6 @@
 """The leader's controller for scheduled backups."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.backup.cluster.requested_files import noting_file
 from manager.backup.cluster.status import begun_backup, next_attempt_at
 from manager.backup.due import next_time, seconds_until
+from manager.backup.storage.known_directories import noting_directory
 from manager.backup.take_over import own_backups_since
 from manager.state.keyed_changes import put
 from manager.store.commit import Commit
@@ -19,8 +20,9 @@ from shoal.common.aio.background_loops import outcome_of
 from shoal.common.clock import Clock
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.image_verification import ImageVerification
+from shoal.model.backups.known_directories import KnownDirectory
 from shoal.model.changes import Change, Group, Update
-from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
 from shoal.model.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -30,6 +32,8 @@ _log = structlog.get_logger(__name__)
 
 Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
 """Takes a backup, given the schedule and `own_backups_since`; returns its location."""
+Mark = Callable[[Destination], Awaitable[Mapping[str, KnownDirectory]]]
+"""Marks the destination; returns its directory by this host's name, if it has one."""
 
 
 class ScheduledBackups:
@@ -39,8 +43,15 @@ class ScheduledBackups:
     """
 
     def __init__(
-        self, memory: Memory, commit: Commit, save: Save, clock: Clock, images: "ImageBackups"
+        self,
+        memory: Memory,
+        commit: Commit,
+        save: Save,
+        clock: Clock,
+        images: "ImageBackups",
+        mark: Mark | None = None,
     ) -> None:
+        self._mark = mark
         self._memory = memory
         self._commit = commit
         self._save = save
@@ -89,6 +100,7 @@ class ScheduledBackups:
     async def _attempt(self, schedule: BackupSchedule) -> tuple[Change, ...]:
         record = begun_backup(self._memory, SCHEDULED, self._clock.now())
         try:
+            found = await self._mark(schedule.spec.destination) if self._mark else {}
             location = await self._save(schedule, own_backups_since(self._memory))
         except ClusterError as error:
             _log.warning("scheduled backup failed", reason=str(error))
@@ -102,5 +114,6 @@ class ScheduledBackups:
         return (
             Update(replace(schedule, updated_at=now, due_at=due, error="")),
             put(self._memory, replace(record, location=location)),
+            *noting_directory(self._memory, schedule, found, now),
             *noting_file(self._memory, location, now),
         )

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.backup.images.status import LONGEST, verification_of
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.checks import Checks
+from manager.backup.storage.verification_rounds import bytes_per_check
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import MAX_MESSAGE
 from manager.backup.volumes.status import unverified_for
@@ -60,7 +61,7 @@ class ImageVerifier:
             (images := repositories.images()).lock,
         ):
             if await images.repository.exists():
-                await images.repository.verify(turn)
+                await images.repository.verify(turn, bytes_per_check(self._memory))
 
     def _with(self, record: ImageVerification, checks: Checks) -> ImageVerification:
         error, since = checks.damage, checks.unverified_since

@@ -258,7 +258,10 @@ def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[st
     if paths := sorted({f"{path} ({name})" for path, name in written_host_paths(view)}):
         yield f"No backup has these host paths; copy their files yourself: {', '.join(paths)}."
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
-        yield "There is no backup schedule: set one with `shoal backup schedule`."
+        yield (
+            "There is no backup schedule: set one with"
+            " `shoal backup schedule WHEN --to PLACE --volumes`."
+        )
     elif paused_place(view) is not None:
         place = schedule.spec.destination.location
         if place.startswith("/") and len(managers_in(view)) > 1:

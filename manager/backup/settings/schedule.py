@@ -9,12 +9,14 @@ from manager.backup.cluster.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
 from manager.orchestration.services.cron_jobs import why_no_schedule
-from manager.state.keyed_changes import put
+from manager.state.keyed_changes import edit, put
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backups.known_directories import KnownDirectories
 from shoal.model.backups.take_over import PENDING, PendingTakeOver, TakenOver
+from shoal.model.backups.verification import RepositorySizes, VerificationLimit
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.cluster_backups import (
     SCHEDULED,
@@ -28,8 +30,10 @@ from shoal.model.errors import InvalidArgument, NotFound
 
 MAX_KEPT = 10_000
 NO_SCHEDULE = (
-    "there is no backup schedule: set one with `shoal backup schedule WHEN --to PLACE`"
+    "there is no backup schedule: set one with"
+    " `shoal backup schedule WHEN --to PLACE --volumes`"
 )
+_MAX_VERIFY_LIMIT = 1 << 50
 _MAX_REQUEST_BYTES = 512 << 10
 
 
@@ -51,6 +55,11 @@ def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: date
 
 def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> ScheduleRequest:
     """Complete a change with the stored schedule, whose place and keys are `stored`."""
+    if change.verify_limit is not None and not 0 < change.verify_limit <= _MAX_VERIFY_LIMIT:
+        raise InvalidArgument(
+            "the limit of checks is a size above 0 and up to 1 PB, such as 5GB",
+            field="VerifyLimit",
+        )
     before = view.keyed(BackupSchedule, SCHEDULED)
     if before is None or stored is None:
         if change.cron is None or change.destination is None:
@@ -91,8 +100,14 @@ def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
     return Group((Update(changed),), "schedule changed")
 
 
+def limit_checks(view: View, daily_bytes: int, now: datetime) -> Group:
+    changes = edit(view, VerificationLimit, SCHEDULED, now, daily_bytes=daily_bytes)
+    return Group(changes, "limit of checks set")
+
+
 def remove_schedule(view: View) -> Group:
-    records = view.all_keyed(BackupSchedule)
+    kinds = (BackupSchedule, KnownDirectories, RepositorySizes, VerificationLimit)
+    records = [record for kind in kinds for record in view.all_keyed(kind)]
     return Group(
         (*map(Delete, records), *deselecting(view), *noting_places(view, None)),
         "schedule removed",

@@ -1,9 +1,10 @@
-"""Opens the places of backups. Until a take-over, the old cluster's is only read."""
+"""Opens the places of backups, and refuses writes that would go to the wrong one."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
+from manager.backup.storage.directory_check import check_directory
 from manager.backup.take_over import check_writable
 from manager.state.view import View
 from shoal.common.backup.storage import Storage, open_storage
@@ -15,21 +16,41 @@ OpenStorage = Callable[[Destination, Credentials, Clock], AbstractAsyncContextMa
 
 @asynccontextmanager
 async def open_guarded(
-    view: View, destination: Destination, credentials: Credentials, clock: Clock
+    view: View,
+    destination: Destination,
+    credentials: Credentials,
+    clock: Clock,
+    *,
+    host: str = "",
 ) -> AsyncIterator[Storage]:
+    """Open a place on the manager `host`. The old cluster's is only read until a take-over."""
     async with open_storage(destination, credentials, clock, in_daemon=True) as storage:
-        yield _Guarded(storage, partial(check_writable, view, destination))
+        yield _Guarded(
+            storage,
+            partial(check_writable, view, destination),
+            lambda: check_directory(view, host, destination, storage, clock.now()),
+        )
 
 
 class _Guarded:
-    """Implements `Storage`. `check` is called before each change, and raises to refuse it."""
+    """Implements `Storage`. `check` is called before each change, and raises to refuse it.
 
-    def __init__(self, storage: Storage, check: Callable[[], None]) -> None:
+    `check_place` is called before each new file, because a share can go during a backup.
+    """
+
+    def __init__(
+        self,
+        storage: Storage,
+        check: Callable[[], None],
+        check_place: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._check_place = check_place
         self._storage = storage
         self._check = check
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
         self._check()
+        await self._check_place()
         await self._storage.write(name, content)
 
     async def delete(self, name: str) -> None:

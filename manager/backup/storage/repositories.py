@@ -8,10 +8,11 @@ They are found and opened with the destination and its credentials alone, withou
 import asyncio
 import unicodedata
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from manager.backup.storage import marks
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.storage.places import OpenStorage
 from manager.backup.storage.repository import Repository, WrongPassphrase
@@ -26,12 +27,10 @@ from shoal.common.backup import s3
 from shoal.common.backup.file_names import prefix_of, short_id
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
-from shoal.common.random_values import new_hex_id
 from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 
 MARK = f"{VOLUMES}.shoal-id"
-_MARK_BYTES = 256
 _PASSPHRASE_TRIALS = 3
 _MAX_PASSPHRASE_BYTES = 64 << 10
 
@@ -88,16 +87,10 @@ class Repositories:
 
     async def mark(self) -> str:
         """Return the random ID of this destination; write one if it has none."""
-
-        async def content() -> AsyncIterator[bytes]:
-            yield f"{new_hex_id()}\n".encode()
-
-        if not await self._read_mark():
-            await self._storage.write(MARK, content())
-        return await self._read_mark()
+        return await marks.ensure_mark(self._storage, MARK)
 
     async def check_mark(self, expected: str) -> None:
-        if (found := await self._read_mark()) == expected:
+        if (found := await marks.read_mark(self._storage, MARK)) == expected:
             return
         problem = "is of another destination" if found else "is missing"
         advice = (
@@ -107,15 +100,18 @@ class Repositories:
         )
         raise FailedPrecondition(
             f"{self._location} does not hold the earlier volume backups ({MARK} {problem}):"
-            f" {advice}. To start a new history there, set the schedule again"
+            f" {advice}. {marks.how_to_accept(self._location)}"
         )
+
+    async def folders(self) -> list[str]:
+        """Return the volumes that have a folder, sorted, with a single request."""
+        return sorted(filter(VOLUME_NAME.fullmatch, await self._storage.folders(VOLUMES)))
 
     async def volumes(self) -> list[str]:
         """Return the volumes that have a repository, sorted."""
-        names = sorted(filter(VOLUME_NAME.fullmatch, await self._storage.folders(VOLUMES)))
         return [
             name
-            for name in names
+            for name in await self.folders()
             if await RepositoryFiles(self._storage, name).size(CONFIG) is not None
         ]
 
@@ -185,9 +181,3 @@ class Repositories:
     def _of_files(self, files: RepositoryFiles, passphrase: str = "") -> Repository:
         location = f"{self._location}/{files.folder}"
         return Repository(files, location, passphrase or self._passphrase, self._state)
-
-    async def _read_mark(self) -> str:
-        if not await self._storage.sizes(MARK):
-            return ""
-        async with aclosing(self._storage.read(MARK, 0, _MARK_BYTES)) as chunks:
-            return b"".join([chunk async for chunk in chunks]).decode(errors="replace").strip()

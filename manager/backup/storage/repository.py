@@ -27,6 +27,7 @@ from manager.backup.storage.repository_files import (
 )
 from manager.backup.storage.repository_server import Permission, RepositoryServer
 from manager.backup.storage.repository_tunnel import Tunnel
+from manager.backup.storage.verification_rounds import parts_of
 from shoal.common.aio.concurrent import first_error
 from shoal.common.backup.restic import (
     Restic,
@@ -38,6 +39,7 @@ from shoal.common.backup.restic import (
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.backups.verification import DEFAULT_LIMIT
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -47,7 +49,6 @@ from shoal.model.errors import (
 from shoal.model.ids import NodeID
 from shoal.model.volumes.snapshot_content import DOUBT
 
-VERIFICATION_PARTS = 7
 _NOTED_DOUBT = {DOUBT: "the data was reported as possibly inconsistent or incomplete"}
 
 _node_keys = Remembered[str](4096)
@@ -283,10 +284,14 @@ class Repository:
         async with self._restic(in_background=True) as restic:
             await restic.run("prune", "--quiet", *flags)
 
-    async def verify(self, turn: int) -> None:
+    async def data_size(self) -> int:
+        return sum((await self._files.sizes(DATA)).values())
+
+    async def verify(self, turn: int, most_bytes: float = DEFAULT_LIMIT) -> None:
         """Check the structure, and read a part of the data: all of it in successive turns."""
         await self._remove_stale_locks()
-        part = f"{turn % VERIFICATION_PARTS + 1}/{VERIFICATION_PARTS}"
+        parts = parts_of(await self.data_size(), most_bytes)
+        part = f"{turn % parts + 1}/{parts}"
         try:
             async with self._restic(in_background=True) as restic:
                 await restic.run("check", "--quiet", f"--read-data-subset={part}")

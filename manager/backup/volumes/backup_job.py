@@ -12,6 +12,7 @@ from manager.backup.due import UPKEEP, due_at
 from manager.backup.storage.checks import Checks
 from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
+from manager.backup.storage.verification_rounds import bytes_per_check, noting_size
 from manager.backup.volumes.catalog import (
     last_good_runs,
     newest_backup,
@@ -307,7 +308,10 @@ class BackupJob:
             record.verified_at, record.verifications, record.damage, record.unverified_since
         )
         if checks.is_due(self._now()):
-            checks = await checks.after(repository.verify, self._tools.clock)
+            view = self._tools.memory
+            copies = sum(volume.name == self._volume.name for volume in all_volumes(view))
+            verify = partial(repository.verify, most_bytes=bytes_per_check(view, copies))
+            checks = await checks.after(verify, self._tools.clock)
             warning = f"not verified: {checks.obstacle}" if checks.obstacle else record.warning
             await self._store(
                 verified_at=checks.verified_at,
@@ -316,6 +320,17 @@ class BackupJob:
                 unverified_since=checks.unverified_since,
                 warning=warning[:MAX_MESSAGE],
             )
+            if not checks.obstacle:
+                await self._note_size(repository)
+
+    async def _note_size(self, repository: Repository) -> None:
+        """Store the size from which the status computes the length of a round of checks."""
+        view, size = self._tools.memory, await repository.data_size()
+        names = {volume.name for volume in all_volumes(view)}
+        await self._tools.commit.write_decided(
+            "size of a repository",
+            lambda: noting_size(view, self._volume.name, size, names, self._now()),
+        )
 
     async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
         record, now = self._record, self._now()

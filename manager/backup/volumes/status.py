@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.backup.due import VOLUME, due_at, next_time
+from manager.backup.storage.verification_rounds import verification_round
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import (
@@ -267,4 +268,6 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
         return status
     apps = (app,) if app and schedule.volumes.apps else schedule.volumes.apps
     selection = VolumeSelection(apps=apps, retention=schedule.volumes.retention)
-    return replace(status, cron=schedule.cluster.spec.cron, selection=selection)
+    verification = verification_round(view, (v.name for v in volumes if schedule.backs_up(v)))
+    cron = schedule.cluster.spec.cron
+    return replace(status, cron=cron, selection=selection, verification=verification)

@@ -102,7 +102,7 @@ def _run_schedule(arguments: argparse.Namespace) -> int:
     """Run `schedule`. Without --to, it changes only the named parts of the schedule."""
     volume_schedule.take_back_cron(arguments)
     has_s3 = any((arguments.s3_endpoint, arguments.s3_region, arguments.s3_ca))
-    parts = {arguments.cron, arguments.to, arguments.keep}
+    parts = {arguments.cron, arguments.to, arguments.keep, arguments.verify_limit}
     is_kept = parts == {None} and not has_s3 and not arguments.update_passphrase
     if arguments.drop_old_passphrases:
         if not is_kept or volume_schedule.is_asked(arguments):
@@ -166,6 +166,7 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
+    await volume_schedule.offer(client, arguments)
     selection = await volume_schedule.selection(client, arguments)
     change = await schedule_change.confirmed_change(client, arguments)
     if arguments.no_volumes:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from shoal.cli.backup import files
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import confirm, confirm_deletion, has_terminal
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import (
@@ -21,11 +22,20 @@ from shoal.model.api.routes.shoal_routes import (
 )
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
 from shoal.model.backups.passphrases import REVOKE_FLAG
+from shoal.model.backups.verification import DEFAULT_LIMIT
 from shoal.model.cluster_backups import BackupStatus, Credentials, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.formats.units import format_size, parse_size
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--verify-limit",
+        type=_size,
+        metavar="SIZE",
+        help="how much data the checks download from each volume's backups per day (default: as"
+        f" before, or {format_size(DEFAULT_LIMIT)}); less takes longer to read all of it",
+    )
     either = parser.add_mutually_exclusive_group()
     either.add_argument(
         "--update-passphrase",
@@ -38,6 +48,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="revoke the passphrases that were replaced without confirmation; needs the present"
         " one",
     )
+
+
+def _size(text: str) -> int:
+    try:
+        return parse_size(text)
+    except (ValueError, OverflowError) as error:
+        raise argparse.ArgumentTypeError("expected a size such as 500MB or 5GB") from error
 
 
 def read_passphrase(arguments: argparse.Namespace) -> int:
@@ -68,6 +85,8 @@ async def _find_need(client: Client, arguments: argparse.Namespace) -> int:
 
 async def confirmed_change(client: Client, arguments: argparse.Namespace) -> ScheduleChange:
     """Return the change that the arguments ask for. On a terminal, ask before a risky one."""
+    if arguments.verify_limit is not None:
+        await require_release(client, "0.7", "--verify-limit")
     destination, credentials = None, Credentials(passphrase=arguments.passphrase)
     if arguments.to is not None:
         destination, credentials = files.access_to(arguments.to, arguments)
@@ -87,6 +106,7 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
         destination=destination,
         credentials=credentials,
         confirmed=arguments.update_passphrase,
+        verify_limit=arguments.verify_limit,
     )
     try:
         risk = (await _send(client, replace(change, dry_run=True))).risk

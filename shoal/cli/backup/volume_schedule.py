@@ -14,7 +14,7 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument, confirm_deletion
+from shoal.cli.confirmation import add_yes_argument, ask, confirm_deletion, has_terminal
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -77,6 +77,19 @@ def take_back_cron(arguments: argparse.Namespace) -> None:
 
 def is_asked(arguments: argparse.Namespace) -> bool:
     return arguments.volumes is not None or arguments.no_volumes or bool(arguments.retention)
+
+
+async def offer(client: Client, arguments: argparse.Namespace) -> None:
+    """On a terminal, ask whether to add `--volumes` to a schedule that would have none."""
+    if arguments.to is None or is_asked(arguments) or arguments.yes or not has_terminal():
+        return
+    if (status := await cluster_status(client)) is None or status.selection is not None:
+        return
+    lines, answer = ["Without --volumes, this schedule saves no app's data."], None
+    while answer not in ("", "y", "yes", "n", "no"):
+        answer = (await ask(lines, "Also back up the volumes of all apps? [Y/n] ")).lower()
+    if answer not in ("n", "no"):
+        arguments.volumes = []
 
 
 async def selection(client: Client, arguments: argparse.Namespace) -> VolumeSelection | None:

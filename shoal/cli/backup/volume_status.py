@@ -12,6 +12,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.volume_backups import (
     BackupState,
     RestoreTestResult,
+    VerificationRound,
     VolumeBackup,
     VolumeBackupStatus,
     pause_commands,
@@ -77,12 +78,24 @@ def print_status(status: VolumeBackupStatus) -> None:
             f"Volumes:  of {', '.join(selection.apps) or 'all apps'}, keeping {kept.hourly}"
             f" hourly, {kept.daily} daily, {kept.weekly} weekly and {kept.monthly} monthly"
         )
+        if (checks := status.verification) is not None:
+            print(_checks_line(checks))
     elif status.volumes:
         print("Volumes:  not scheduled; see `shoal backup schedule --volumes`")
     if status.volumes:
         print()
         print_volumes(status, status.volumes)
     print_uncovered(status)
+
+
+def _checks_line(checks: VerificationRound) -> str:
+    line = (
+        f"Checks:   read all data in {checks.days} days, up to"
+        f" {format_size(checks.daily_bytes)} of each volume a day"
+    )
+    if checks.daily_bytes > checks.limit:
+        return f"{line}; a volume is too large for the limit of {format_size(checks.limit)}"
+    return line
 
 
 def print_volumes(status: VolumeBackupStatus, volumes: Iterable[VolumeBackup]) -> None:

@@ -1,11 +1,14 @@
 """Lists what a copy has written in a temporary file, so that memory stays flat. Blocking."""
 
 import os
-import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING
 
 from shoal.model.errors import FailedPrecondition
+
+if TYPE_CHECKING:
+    import sqlite3
 
 _SCHEMA = """
 PRAGMA cache_size = -256;
@@ -18,7 +21,7 @@ CREATE TABLE directories (path BLOB, mode INTEGER, mtime REAL);
 class WrittenFiles:
     """The files of one copy by device and inode, and the directories that it has created."""
 
-    def __init__(self, database: sqlite3.Connection) -> None:
+    def __init__(self, database: "sqlite3.Connection") -> None:
         self._database = database
 
     def add_file(self, file: os.stat_result) -> None:
@@ -46,6 +49,8 @@ def _identity(file: os.stat_result) -> str:
 @contextmanager
 def written_files() -> Iterator[WrittenFiles]:
     """SQLite creates its file only for a large copy, and deletes it at once."""
+    import sqlite3  # imported late, because most commands write no files
+
     try:
         with closing(sqlite3.connect("")) as database:
             database.executescript(_SCHEMA)

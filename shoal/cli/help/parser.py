@@ -19,6 +19,7 @@ _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},
     "shoal app restore": {"--dry-run", "--from", "--skip-volume"},
+    "shoal backup schedule": {"--volumes"},
     "shoal backup verify": {"--context"},
     "shoal cluster create": {"--help", "--skip-check"},
     "shoal cp": {"--app"},

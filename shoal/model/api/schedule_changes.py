@@ -11,6 +11,7 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         credentials: without S3 keys, those of the schedule stay if its place does.
+        verify_limit: the bytes that checks read from each repository per day.
         confirmed: another passphrase is meant, so the earlier ones are revoked.
     """
 
@@ -20,6 +21,7 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
     credentials: Credentials = Credentials()
     confirmed: bool = False
     dry_run: bool = False
+    verify_limit: int | None = None
 
 
 class ChangedSchedule(FullJSON, frozen=True, kw_only=True):

@@ -138,6 +138,19 @@ class DefinitionStatus(FullJSON, frozen=True, kw_only=True):
     error: str = ""
 
 
+class VerificationRound(FullJSON, frozen=True, kw_only=True):
+    """In how many `days` the checks read all data of the largest repository.
+
+    Attributes:
+        limit: the bytes that they should read from each repository per day.
+        daily_bytes: the most that they do read; above `limit` if a repository is too large.
+    """
+
+    days: int
+    limit: int
+    daily_bytes: int
+
+
 class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     """The volumes and their last backups at the manager's time `now`.
 
@@ -150,6 +163,7 @@ class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     volumes: tuple[VolumeBackup, ...] = ()
     uncovered: tuple[UncoveredData, ...] = ()
     definitions: tuple[DefinitionStatus, ...] = ()
+    verification: VerificationRound | None = None
 
 
 class BackupRequest(FullJSON, frozen=True, kw_only=True):

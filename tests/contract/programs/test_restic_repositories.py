@@ -21,12 +21,12 @@ from msgspec.structs import replace
 
 from manager.backup.storage.repositories import Repositories, open_repositories
 from manager.backup.storage.repository import (
-    VERIFICATION_PARTS,
     RepositoryDamaged,
     WrongPassphrase,
 )
 from manager.backup.storage.repository_files import RepositoryFiles
 from manager.backup.storage.repository_server import Permission, RepositoryServer
+from manager.backup.storage.verification_rounds import PARTS
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
 from shoal.common.clock import SystemClock
@@ -219,12 +219,16 @@ async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
     assert files_in(folder / "locks")
     pack, content = max(files_in(folder / "data").items(), key=lambda item: len(item[1]))
     pack.write_bytes(content[:100] + bytes([content[100] ^ 1]) + content[101:])
-    turn = int(pack.name[:2], 16) % VERIFICATION_PARTS  # how restic divides the packs
+    turn = int(pack.name[:2], 16) % PARTS[0]  # how restic divides the packs
     async with opened(tmp_path) as repositories:
         repository = await repositories.open("data")
         await repository.verify(turn + 1)
         with pytest.raises(RepositoryDamaged, match="did not pass its check"):
-            await repository.verify(turn + VERIFICATION_PARTS)
+            await repository.verify(turn + PARTS[0])
+        turn = int(pack.name[:2], 16) % PARTS[-1]
+        await repository.verify(turn + PARTS[0], most_bytes=1)
+        with pytest.raises(RepositoryDamaged, match="did not pass its check"):
+            await repository.verify(turn, most_bytes=1)
 
 
 @pytest.mark.release

@@ -107,7 +107,9 @@ _REDIS = """
 """
 
 
-def import_postgres(cluster: Cluster, host: str, name: str = POSTGRES) -> None:
+def import_postgres(
+    cluster: Cluster, host: str, name: str = POSTGRES, *, is_recognized: bool = True
+) -> None:
     """Give a host an image of PostgreSQL, with the extensions of `contrib`.
 
     `POSTGRES` is Debian's, and also has nginx, Python and psycopg2. The others are
@@ -124,8 +126,9 @@ def import_postgres(cluster: Cluster, host: str, name: str = POSTGRES) -> None:
         )
     else:
         root, path = conda_image.conda_archive(f"postgres-{major}"), conda_image.PATH
+    variable = "PG_MAJOR" if is_recognized else "OWN_MAJOR"
     changes = (
-        f"ENV PATH={path} PG_MAJOR={major} PGDATA={data}",
+        f"ENV PATH={path} {variable}={major} PGDATA={data}",
         *(f"VOLUME {volume}", "EXPOSE 5432", "STOPSIGNAL SIGINT"),
         *('ENTRYPOINT ["docker-entrypoint.sh"]', 'CMD ["postgres"]'),
     )

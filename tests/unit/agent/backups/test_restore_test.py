@@ -154,9 +154,18 @@ async def test_backup_that_would_fill_the_disk_is_not_fetched(result) -> None:
     assert tested.obstacle.startswith("the node's disk has no room")
 
 
-@pytest.mark.parametrize(("name", "is_tested"), [("copy.rdb", True), ("PG_VERSION", False)])
+@pytest.mark.parametrize(
+    ("name", "dump", "is_tested"),
+    [
+        ("copy.rdb", None, True),
+        ("PG_VERSION", None, False),
+        ("PG_VERSION", DumpFormat.CUSTOM, True),
+        ("ibdata1", DumpFormat.CUSTOM, True),
+        ("WiredTiger", DumpFormat.CUSTOM, True),
+    ],
+)
 async def test_app_image_is_not_started_on_files(
-    tmp_path, monkeypatch, name, is_tested
+    tmp_path, monkeypatch, name, dump, is_tested
 ) -> None:
     async def restore(_job, _restic, directory: Path, _report) -> None:
         (directory / "_data").mkdir()
@@ -168,7 +177,9 @@ async def test_app_image_is_not_started_on_files(
     monkeypatch.setattr(restore_test, "_check_room", AsyncMock())
     task = replace(loader_with().task, container=ContainerSpec(image="shop-web"))
     job = volume_jobs.RestoreTestJob(
-        restore=volume_jobs.RestoreJob(volume="shop_data", access=None, snapshot="0" * 8),
+        restore=volume_jobs.RestoreJob(
+            volume="shop_data", access=None, snapshot="0" * 8, format=dump
+        ),
         writers=(replace(loader_with(), task=task),),
     )
     engine = SimpleNamespace(volumes=SimpleNamespace(new_staging_directory=lambda: tmp_path))

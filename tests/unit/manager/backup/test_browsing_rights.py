@@ -1,6 +1,9 @@
 """Who may read the files in a volume's backup while the only node for that volume is down."""
 
+import asyncio
+
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.browsing.rights import check_reader
 from shoal.common.engine_http.callers import acting_as
@@ -41,3 +44,17 @@ async def test_volume_that_is_a_directory_of_its_host_is_refused(apps):
     await apps.deploy(app_with("web", on="w1"))
     with pytest.raises(PermissionDenied, match="is for service shop_web"):
         await read_without_node(apps, host_mounts=("shop_web",))
+
+
+@simulated
+async def test_backup_of_a_removed_app_with_the_same_name_needs_an_admin(apps):
+    earlier = replace(saved(1), taken_at=apps.now())
+    await asyncio.sleep(1)
+    await apps.deploy(app_with("web", on="w1"))
+    reader = (apps.memory, "shop", earlier, apps.disks, apps.manager.checks)
+    await check_reader(*reader)
+    with (
+        acting_as(Caller(kind=CallerKind.PERSON, name="dana", role="deployer of shop")),
+        pytest.raises(PermissionDenied, match="earlier app named shop"),
+    ):
+        await check_reader(*reader)

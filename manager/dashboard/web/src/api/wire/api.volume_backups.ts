@@ -97,6 +97,7 @@ export interface VolumeBackupStatus {
   Volumes: VolumeBackup[];
   Uncovered: UncoveredData[];
   Definitions: DefinitionStatus[];
+  Verification: VerificationRound | null;
 }
 
 export interface VolumeSelection {
@@ -150,4 +151,10 @@ export interface DefinitionStatus {
   SavedAt: string | null;
   IsBusy: boolean;
   Error: string;
+}
+
+export interface VerificationRound {
+  Days: number;
+  Limit: number;
+  DailyBytes: number;
 }
