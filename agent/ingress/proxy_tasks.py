@@ -19,12 +19,15 @@ from agent.ingress.route_applier import RouteApplier, Wanted
 from agent.ingress.task_controller import ProxyController
 from agent.network.host_network import HostNetwork
 from agent.runtime.task_controller import Controller
+from shoal.common.aio.stalls import awake_time
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.ids import TaskID
 from shoal.model.ingress.certificates import KeyPair
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
 from shoal.model.ingress.traefik_source import is_proxy
 from shoal.model.states import TaskState
+
+_LATE_SECONDS = 10.0
 
 
 class ProxyTasks:
@@ -47,6 +50,7 @@ class ProxyTasks:
         self._changed = asyncio.Event()
         self._patience = Patience()
         self._is_published = False
+        self._expected_at: float | None = None
 
     def make(self, task: AssignedTask) -> Controller:
         if not is_proxy(task.service_name, task.container):
@@ -75,10 +79,13 @@ class ProxyTasks:
         """Return what `PathChecks` should check; None without a gateway network."""
         if (network := self._network.gateway_network) is None:
             return None
-        serving = (proxy.serving for proxy in self._proxies.values())
+        serving = next(filter(None, (proxy.serving for proxy in self._proxies.values())), None)
+        since = self._expected_at
+        if serving and since is not None and awake_time() - since >= _LATE_SECONDS:
+            serving = msgspec.structs.replace(serving, has_old_routes=True)
         return Ingress(
             network=network,
-            proxy=next(filter(None, serving), None),
+            proxy=serving,
             is_published=self._is_published,
             silent_nodes=self._network.peer_probe.unreachable,
         )
@@ -88,7 +95,13 @@ class ProxyTasks:
         for task in _proxy_tasks(assignments):
             await self._proxy(task.id).restore()
 
+    def expect_update(self) -> None:
+        """Note that assignments have arrived. If `update` is late, the routes are outdated."""
+        if self._expected_at is None:
+            self._expected_at = awake_time()
+
     def update(self, assignments: Assignments) -> None:
+        self._expected_at = None
         ports = assignments.ingress.ports
         served = {port.published for port in ports if port.protocol == "tcp" and port.backends}
         self._is_published = served.issuperset(WEB_PORTS)

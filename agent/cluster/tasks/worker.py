@@ -1,8 +1,10 @@
 """The worker: runs the tasks that managers assign to this node, and sets up their networks.
 
-New assignments are written to the journal before they are applied, statuses soon after they
-change. `restore` loads the journal, so that a restarted agent adopts its containers and
-continues without a manager. `agent.cluster.session.manager_session` talks to the managers.
+New assignments are written to the journal before tasks or volumes follow them, statuses soon
+after they change. Networks and routes do not wait for a stalled disk, because visitors would be
+sent to tasks that are gone. `restore` loads the journal, so that a restarted agent adopts its
+containers and continues without a manager. `agent.cluster.session.manager_session` talks to the
+managers.
 """
 
 import asyncio
@@ -25,6 +27,7 @@ from agent.runtime.task_controller import Controller
 from agent.task import state_machine
 from agent.task.manager import TaskManager
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.aio.waiting import wait_for_condition
 from shoal.common.clock import Clock
 from shoal.model.assignment import (
@@ -52,6 +55,8 @@ NETWORK_RETRY_SECONDS = 1.0
 TASK_RETRY = Backoff(first=1.0, cap=60.0)
 JOURNAL_DELAY_SECONDS = 0.25
 """Statuses are journaled in batches after this delay. A crash only repeats a task's step."""
+JOURNAL_STALL_SECONDS = 3.0
+"""How long networks and routes wait for the journal."""
 
 
 class Controllers(Protocol):
@@ -135,7 +140,10 @@ class Worker:
         self._statuses: dict[TaskID, TaskStatus] = {}
         self._managers: dict[TaskID, TaskManager] = {}
         self._unsaved = asyncio.Event()
-        self._journal_lock = asyncio.Lock()
+        self._writing: asyncio.Future[None] | None = None
+        self._running = NOTHING
+        self._postponed: Assignments | None = None
+        """Assignments whose tasks wait for a stalled journal."""
         self._network_retry = asyncio.Event()
         self._network_lock = asyncio.Lock()
         self._mesh: MeshPart | None = None
@@ -195,7 +203,12 @@ class Worker:
         self._update_tasks(content.assignments)
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
-        """Apply new assignments; return once they are journaled and in progress."""
+        """Apply new assignments; return once they are journaled and in progress.
+
+        If the disk stalls, return once networks and routes follow them; the rest comes later.
+        """
+        if self._proxies is not None:
+            self._proxies.expect_update()
         # First, because writes wait for it.
         self._links.assign_replication(assignments.volumes.replication)
         if stamp.incarnation != self._incarnation:
@@ -204,11 +217,37 @@ class Worker:
         self._assignments, self._incarnation = assignments, stamp.incarnation
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)
-        await self._save()
+        try:
+            async with awake_timeout(JOURNAL_STALL_SECONDS):
+                await self._save()
+        except TimeoutError:
+            await self._update_routes(assignments)
+            self._postponed = assignments
+            self._unsaved.set()
+            return
         await self._assign_volumes()
-        await self._set_up_network()  # networks first, since the tasks need them
+        await self._update_routes(assignments)  # networks first, since the tasks need them
+        self._postponed = None
+        self._run_assigned(assignments)
+
+    async def _update_routes(self, assignments: Assignments) -> None:
+        await self._set_up_network()
         if self._proxies is not None:
             self._proxies.update(assignments)
+
+    async def _save_and_catch_up(self) -> None:
+        """Write the journal, and run what has waited for it, unless later assignments run."""
+        postponed, running = self._postponed, self._running
+        await self._save()
+        if postponed is None:
+            return
+        await self._assign_volumes()
+        if self._postponed is not None and self._running is running:
+            self._postponed = None if self._postponed is postponed else self._postponed
+            self._run_assigned(postponed)
+
+    def _run_assigned(self, assignments: Assignments) -> None:
+        self._running = assignments
         self._update_tasks(assignments)
         if not self._strays_removed:
             self._strays_removed = True
@@ -227,6 +266,7 @@ class Worker:
         """
         self._journal_content, self._assignments, self._statuses = Entry(), NOTHING, {}
         self._removed.clear()
+        await self._wait_for_writer()  # it must not recreate the removed journal
         self._payloads.update(NOTHING)
         await self._assign_volumes()
         await self._network.set_ingress(IngressSet())
@@ -240,7 +280,7 @@ class Worker:
 
         `rest` is what remains of the assignments; it has no tasks.
         """
-        self._assignments = rest
+        self._assignments, self._running, self._postponed = rest, NOTHING, None
         if self._proxies is not None:
             self._proxies.update(NOTHING)
         self._update_tasks(NOTHING)
@@ -394,7 +434,7 @@ class Worker:
             await self._unsaved.wait()
             try:
                 await asyncio.sleep(JOURNAL_DELAY_SECONDS)
-                await self._save()
+                await self._save_and_catch_up()
             except asyncio.CancelledError:
                 await self._save()  # flush on a clean shutdown
                 raise
@@ -407,22 +447,21 @@ class Worker:
                 raise
 
     async def _save(self) -> None:
-        async with self._journal_lock:  # two writers would use the same temporary file
-            self._unsaved.clear()
-            content = replace(
-                self._journal_content,
-                assignments=without_secrets(self._assignments_to_save()),
-                statuses=dict(self._statuses),
-            )
-            loop = asyncio.get_running_loop()
-            writing = loop.run_in_executor(None, self._journal.save, content)
-            try:
-                await asyncio.shield(writing)
-            except asyncio.CancelledError:
-                # The thread keeps running: it must not recreate a removed journal
-                # (test_leaving_removes_everything).
-                await writing
-                raise
+        """Write the journal. If this is cancelled, a write that has begun goes on."""
+        await self._wait_for_writer()  # two writers would use the same temporary file
+        self._unsaved.clear()
+        content = replace(
+            self._journal_content,
+            assignments=without_secrets(self._assignments_to_save()),
+            statuses=dict(self._statuses),
+        )
+        loop = asyncio.get_running_loop()
+        self._writing = loop.run_in_executor(None, self._journal.save, content)
+        await asyncio.shield(self._writing)
+
+    async def _wait_for_writer(self) -> None:
+        while self._writing is not None and not self._writing.done():
+            await asyncio.wait([self._writing])
 
     def _assignments_to_save(self) -> Assignments:
         """Return the assignments, with tasks that are still being removed."""
@@ -476,7 +515,7 @@ class Worker:
             await asyncio.sleep(NETWORK_RETRY_SECONDS)
             self._network_retry.clear()
             await self._set_up_network()
-            if self._has_failed_updates:
+            if self._has_failed_updates and self._postponed is None:
                 self._update_tasks(self._assignments)
             self._reports.wake_session()  # the session reports that the network is set up
 
