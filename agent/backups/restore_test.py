@@ -44,6 +44,7 @@ from shoal.model.errors import (
     NotFound,
     ResourceExhausted,
     Unavailable,
+    is_temporary,
 )
 from shoal.model.formats.units import format_size
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
@@ -103,8 +104,10 @@ class RestoreTest:
         text = printable(str(error))
         if _EXHAUSTED.search(text):
             return Tested(obstacle=f"the test lacked memory or disk space: {text}")
+        if is_temporary(error):
+            return Tested(obstacle=text)
         if isinstance(error, ResticError):
-            return Tested(obstacle=text) if error.status < 0 else Tested(failure=text)
+            return Tested(failure=text)
         if self._started is not None and (needed := self._started.needed(text)):
             return Tested(
                 obstacle=f"the server may need {', '.join(needed)}, but a test mounts no host"

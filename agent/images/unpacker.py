@@ -11,7 +11,7 @@ import msgspec
 
 from agent.images.written_files import LayerFiles
 from shoal.common.aio.child_processes import child_process, isolated_python
-from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted
+from shoal.model.errors import NO_ROOM_CODE, Internal, InvalidArgument, ResourceExhausted
 
 _PROGRAM = Path(__file__).with_name("unpack.py")
 _CHUNK = 1 << 16
@@ -113,7 +113,8 @@ def _parse_outcome(name: str, answer: bytes) -> _Layer:
     except msgspec.DecodeError as error:
         raise _NoOutcome(name) from error
     if outcome.full:
-        raise ResourceExhausted(f"{name} could not be unpacked: {outcome.full}")
+        message = f"{name} could not be unpacked: {outcome.full}"
+        raise ResourceExhausted(message).with_code(NO_ROOM_CODE)
     if outcome.ok is None:
         raise InvalidArgument(f"{name} is refused: {outcome.refused}")
     return outcome.ok

@@ -22,6 +22,7 @@ two edges convert them further: `shoal.common.engine_http` to HTTP statuses,
 Code that must tell two errors of one class apart reads `ErrorCode`, never the message.
 """
 
+import errno
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from typing import Self
@@ -45,6 +46,12 @@ class ErrorCode(StrEnum):
 
 TEMPORARY_CODES = (ErrorCode.NODE_SILENT, ErrorCode.UNREACHABLE)
 """The same request may succeed later, whatever the error's class."""
+UNAVAILABLE_CODE, NO_ROOM_CODE = "Unavailable", "ResourceExhausted"
+"""The codes of these classes in a response. An error that has one of them is temporary."""
+_ERRNOS_OF_HOST = (
+    *(errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO),
+    *(errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.EAGAIN),
+)
 
 
 class ClusterError(Exception):
@@ -153,6 +160,33 @@ def code_of(error: ClusterError) -> str:
     """Return an error's code, if any. One that rewords a temporary error keeps that code."""
     codes = (cause.code for cause in causes_of(error) if isinstance(cause, ClusterError))
     return error.code or next((code for code in codes if code in TEMPORARY_CODES), "")
+
+
+def temporary_code(error: BaseException) -> str:
+    """Return the code that tells a peer that an error is temporary; "" for a final one.
+
+    A temporary error is one of Shoal, a host or a server. It says nothing about the commit,
+    release or backup that it has hit. Rewording it with `raise ... from` keeps it temporary.
+    """
+    for cause in causes_of(error):
+        code = cause.code if isinstance(cause, ClusterError) else ""
+        if code in (
+            *TEMPORARY_CODES,
+            ErrorCode.OUT_OF_SEQUENCE,
+            UNAVAILABLE_CODE,
+            NO_ROOM_CODE,
+        ):
+            return code
+        if isinstance(cause, Unavailable | ConnectionError | TimeoutError):
+            return UNAVAILABLE_CODE
+        if isinstance(cause, OSError) and cause.errno in _ERRNOS_OF_HOST:
+            return NO_ROOM_CODE
+    return ""
+
+
+def is_temporary(error: BaseException) -> bool:
+    """Whether the same work may succeed later, so that its failure is no verdict on it."""
+    return bool(temporary_code(error))
 
 
 def first_of(error: Exception) -> Exception:

@@ -12,7 +12,7 @@ from google.protobuf.any_pb2 import Any as Detail
 from agent.build.builder.context import Context
 from proto.buildkit import gateway_pb2
 from shoal.common.cluster.rpc import code_metadata, to_status
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, code_of, temporary_code
 
 _DETAILS = "grpc-status-details-bin"
 _SOURCE = "github.com/moby/buildkit/errdefs.Source+json"
@@ -54,6 +54,7 @@ async def abort(context: Any, error: ClusterError) -> NoReturn:
     """End a call with an error."""
     if context.done():  # the client has disconnected, and gRPC accepts no more errors for it
         raise asyncio.CancelledError from error
+    error.code = code_of(error) or temporary_code(error)  # its causes do not travel
     if isinstance(error, BuildFailed):
         status = gateway_pb2.Status(code=_UNKNOWN, message=str(error), details=error.details)
         trailing = ((_DETAILS, status.SerializeToString()), code_metadata(error))

@@ -28,7 +28,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of
-from shoal.model.errors import TEMPORARY_CODES, ClusterError, Conflict, InvalidArgument
+from shoal.model.errors import ClusterError, Conflict, InvalidArgument, temporary_code
 from shoal.model.formats.wording import first_names
 from shoal.model.spec.service import ServiceSpec
 
@@ -110,7 +110,7 @@ class _MovedTags:
         except ClusterError as error:
             self.errors.append(f"cannot look up {image_of(specs[0])}: {error}")
             self.lost.update(services)
-            self.code = error.code if error.code in TEMPORARY_CODES else self.code
+            self.code = temporary_code(error) or self.code
 
     async def _pin(self, app: AppSpec) -> None:
         view, me = self._view, self._operations.me

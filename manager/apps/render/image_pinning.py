@@ -31,10 +31,11 @@ from shoal.model.api.routes.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import (
-    TEMPORARY_CODES,
     ClusterError,
     InvalidArgument,
     NotFound,
+    is_temporary,
+    temporary_code,
 )
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.json_names import SwarmJSON
@@ -148,8 +149,7 @@ class ImagePinner:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
             )
-            if error.code in TEMPORARY_CODES:
-                self._code = error.code
+            self._code = temporary_code(error) or self._code
             return service
         pinned, is_built = _with_pin(spec, pin), image_of(spec) in self._built
         self._notices += mismatch_notices(spec, pin.platforms)
@@ -261,7 +261,7 @@ class ImagePinner:
         try:
             found = await self._ask(self._me, path, headers, _Distribution)
         except NotFound as error:
-            if sent or error.code in TEMPORARY_CODES:
+            if sent or is_temporary(error):
                 raise
             advice = renewal_advice(self._view, self._app, reference.name)
             raise NotFound(f"{error}{advice}").with_code(error.code) from error

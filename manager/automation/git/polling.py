@@ -28,6 +28,8 @@ from shoal.model.git.sources import GitSource
 _log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 60.0
+_QUICK_RETRIES, _SLOW_POLL_SECONDS = 15, 300.0
+"""Polls that keep failing slow down, some minutes after they have become a problem."""
 _RATE = Rate(burst=10, per_second=0.5)
 
 
@@ -54,7 +56,7 @@ class Poller:
         self._limit = RateLimit(_RATE)
         self._is_wanted = asyncio.Event()
         self._due = monotonic()
-        self._begun = self.ended = 0
+        self._begun = self.ended = self._failures = 0
         self.last: Poll | None = None
 
     def ask(self) -> int:
@@ -70,6 +72,9 @@ class Poller:
         self._begun += 1
         self._due = monotonic() + POLL_SECONDS
         self.last, self.ended = await self._poll(), self._begun
+        self._failures = self._failures + 1 if isinstance(self.last.result, Failed) else 0
+        if self._failures > _QUICK_RETRIES:
+            self._due = monotonic() + _SLOW_POLL_SECONDS
 
     def prefer(self, branch: str) -> None:
         """Count a branch as just pushed, from the next poll on."""

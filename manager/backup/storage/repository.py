@@ -45,6 +45,7 @@ from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
     InvalidArgument,
+    is_temporary,
 )
 from shoal.model.ids import NodeID
 from shoal.model.volumes.snapshot_content import DOUBT
@@ -296,7 +297,7 @@ class Repository:
             async with self._restic(in_background=True) as restic:
                 await restic.run("check", "--quiet", f"--read-data-subset={part}")
         except ResticError as error:
-            if error.status < 0:  # killed, which says nothing about the data
+            if is_temporary(error):
                 raise
             raise RepositoryDamaged(
                 f"the repository {self.location} did not pass its check, so some backups may"

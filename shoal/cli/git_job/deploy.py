@@ -29,15 +29,14 @@ from shoal.model.access.token_format import parse_token
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.errors import (
-    TEMPORARY_CODES,
     ClusterError,
     ErrorCode,
     FailedPrecondition,
     NotFound,
     Unauthenticated,
-    Unavailable,
     causes_of,
     code_of,
+    is_temporary,
 )
 from shoal.model.git import limits
 from shoal.model.git.jobs import (
@@ -214,14 +213,13 @@ def _lacks_values(error: ClusterError) -> bool:
 
 
 def _failure(error: ClusterError, work: DeployCommit) -> Failed:
-    is_lost = any(
-        isinstance(one, Unavailable | Unauthenticated) for one in (error, error.__cause__)
-    )
+    # A new leader replaces the job's token.
+    lost_token = any(isinstance(one, Unauthenticated) for one in (error, error.__cause__))
     advice = rf"an admin's `shoal git login {work.app} \2 --username USER`"
     if work.review:
         advice = "a login, which review apps get only from credential_helpers in host.toml"
     message = _DOCKER_LOGIN.sub(rf"\1{advice}", str(error))
-    return Failed(message=message, is_temporary=is_lost or code_of(error) in TEMPORARY_CODES)
+    return Failed(message=message, is_temporary=lost_token or is_temporary(error))
 
 
 def _arguments(work: DeployCommit) -> argparse.Namespace:

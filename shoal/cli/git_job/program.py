@@ -15,7 +15,7 @@ import msgspec
 
 from shoal.cli.git_job.server import JobFailed, list_branches, scan_host_keys
 from shoal.common.pki.system_certificates import without_system_certificates
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, is_temporary
 from shoal.model.git.jobs import (
     DateCommits,
     DeployCommit,
@@ -54,8 +54,8 @@ async def run_job(job: GitJob, scratch: Path, send: Callable[[GitEvent], None]) 
         return await scan_host_keys(job.remote)
     except JobFailed as error:
         return error.result
-    except ClusterError as error:
-        return Failed(message=str(error))
+    except (ClusterError, OSError) as error:
+        return Failed(message=str(error), is_temporary=is_temporary(error))
 
 
 def _send(descriptor: int, event: GitEvent) -> None:

@@ -28,7 +28,7 @@ from shoal.common.linux.background_work import (
     RankedProgram,
     ranked_program,
 )
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import UNAVAILABLE_CODE, FailedPrecondition
 from shoal.model.volumes.snapshot_content import AFTER_DUMP, SnapshotContent
 
 _LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
@@ -58,6 +58,8 @@ class ResticError(FailedPrecondition):
             ended, reason = "failed", f"{OUT_OF_MEMORY}. Free or add memory there"
         super().__init__(": ".join(filter(None, (f"restic {command} {ended}", reason))))
         self.status = status
+        if status < 0 or self.is_locked or out_of_memory:  # nothing is known about the data
+            self.code = UNAVAILABLE_CODE
         self.output = output
 
 

@@ -68,6 +68,20 @@ async def test_failed_polls_are_a_problem_after_ten_minutes(cluster: GitCluster)
     assert not await cluster.problems()
 
 
+@pytest.mark.release
+@with_git
+async def test_failing_polls_slow_down_but_never_stop(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.git.failure = UNREACHED
+    await asyncio.sleep(1200)
+    before = len(cluster.git.jobs)
+    await asyncio.sleep(900)
+    assert len(cluster.git.jobs) - before == 3
+    cluster.git.failure = None
+    await asyncio.sleep(300)
+    assert not await cluster.problems()
+
+
 @with_git
 async def test_deleted_branch_is_a_problem_and_removes_nothing(cluster: GitCluster) -> None:
     await deployed(cluster)
