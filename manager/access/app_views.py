@@ -22,7 +22,7 @@ from shoal.model.access.audit import Entry
 from shoal.model.access.records import OF_USER
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
-from shoal.model.api.problems import OF_GIT, Problem, ProblemKind
+from shoal.model.api.problems import NO_QUORUM, OF_GIT, Problem, ProblemKind
 from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
@@ -70,6 +70,7 @@ def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem
             or _is_of_own_source(problem.id)
             or problem.id in ids
             or problem.kind is ProblemKind.QUORUM_LOST
+            or problem.id == NO_QUORUM
         ):
             kept.append(problem)
     return tuple(kept)

@@ -18,14 +18,16 @@ from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
 from manager.monitoring.firewall_findings import FirewallFindings
 from manager.monitoring.host_usages import HostUsages
+from manager.monitoring.other_managers import ask_other_managers
 from manager.monitoring.partial_apps import PartialApps
 from manager.monitoring.problems.diagnosis import diagnose
-from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.facts import Facts, OtherManagers
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.operations.operations import Operations
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import is_lost
+from manager.store.kv import NoSpace
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.model.api.problems import OF_GIT, Problem
@@ -39,6 +41,8 @@ from shoal.model.ingress.floating_ip import FloatingIPStatus
 _MANY_SUSPECTS = 50
 _GIT_LINES = 20
 _QUORUM_SECONDS = 1.5
+_WRITE_SECONDS = 30.0
+"""Seconds between test writes while they succeed; each one wears flash memory a little."""
 _USAGE_SECONDS, _URGENT_USAGE_SECONDS = 30.0, 10.0
 """Minimum seconds between node polls. Shorter with the ingress on, as routes fail fast, and
 while a report is missing."""
@@ -82,6 +86,9 @@ class ProblemWatch:
         )
         self._floating_ip, self._floating_ip_at = FloatingIPStatus(), -math.inf
         self._confirmed_at: datetime | None = None
+        self._ask_others = partial(ask_other_managers, self._view, agents, operations.me)
+        self._others: OtherManagers | None = None
+        self._write_failure, self._written_at = "", -math.inf
         self.knows_quorum = asyncio.Event()
         self.hosts = HostUsages(self._view, agents)
         self.standings: Mapping[ServiceID, Standing] = {}
@@ -91,6 +98,7 @@ class ProblemWatch:
         """Query the store and the nodes, and return the problems."""
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
+        await self._check_writes()
         now = monotonic()
         is_urgent = active_settings(self._view) or self.hosts.unreported
         pause = _URGENT_USAGE_SECONDS if is_urgent else _USAGE_SECONDS
@@ -105,17 +113,36 @@ class ProblemWatch:
             group.create_task(self.hosts.follow(), name="host usages")
             while True:
                 await self._check_quorum()
+                await self._check_writes()
                 await asyncio.sleep(_QUORUM_SECONDS)
 
     async def _check_quorum(self) -> None:
         asked_at = self._clock.now()
+        others = None if await self._can_read() else await self._ask_others()
+        # The others may have a quorum only because an election has just ended.
+        if others is None or (others.have_quorum and await self._can_read()):
+            self.lost_quorum_at, self._confirmed_at, self._others = None, asked_at, None
+        else:
+            self.lost_quorum_at = self.lost_quorum_at or self._last_known(asked_at)
+            self._others = others
+        self.knows_quorum.set()
+
+    async def _can_read(self) -> bool:
         try:
             await self._operations.barrier.wait()
         except Unavailable:
-            self.lost_quorum_at = self.lost_quorum_at or self._last_known(asked_at)
+            return False
+        return True
+
+    async def _check_writes(self) -> None:
+        if self.lost_quorum_at or monotonic() - self._written_at < _WRITE_SECONDS:
+            return
+        failure = await self._operations.probe_write()
+        if failure is None or isinstance(failure, NoSpace):  # a full store has its own problem
+            self._write_failure, self._written_at = "", monotonic()
         else:
-            self.lost_quorum_at, self._confirmed_at = None, asked_at
-        self.knows_quorum.set()
+            await self._check_quorum()  # its loss would explain the failure
+            self._write_failure = "" if self.lost_quorum_at else str(failure)
 
     def _last_known(self, now: datetime) -> datetime:
         """Estimate when the quorum was lost, from the time of the last known change."""
@@ -143,6 +170,8 @@ class ProblemWatch:
                 now=now,
                 eager=self._is_eager,
                 quorum=self.lost_quorum_at is None,
+                other_managers=self._others,
+                write_failure=self._write_failure,
                 silent=frozenset(self.hosts.silent),
                 long_silent=frozenset(self.hosts.long_silent),
                 unreported=self.hosts.unreported,

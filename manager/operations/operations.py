@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable
+from functools import partial
 
 from msgspec import Struct
 
@@ -22,6 +23,7 @@ from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from manager.store.write_probe import probe_write
 from shoal.common.clock import Clock
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.traffic import Traffic, Watched
@@ -77,6 +79,7 @@ class Operations:
         self.memory = memory
         self.barrier = barrier
         self.store_usage = store.usage
+        self.probe_write = partial(probe_write, store, memory)
         self.sealer = sealer
         self.ids = random_sources.ids
         self.read_traffic = tools.read_traffic

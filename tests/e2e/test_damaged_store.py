@@ -178,6 +178,7 @@ def test_hanging_etcd_is_a_problem_but_is_not_replaced() -> None:
         os.kill(etcd, signal.SIGSTOP)
         try:
             await_status(hosts, "m3", "m2: The manager's etcd does not work")
+            await_status(hosts, "m2", "The other managers have a quorum")
             await_reachability(hosts, "m2", "unreachable")
         finally:
             os.kill(etcd, signal.SIGCONT)

@@ -20,7 +20,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, current_caller
 from shoal.model.api.alerts import ChannelKind, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import ProblemKind, Severity
-from shoal.model.changes import Change, Delete, Group
+from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.units import parse_duration
 from shoal.model.problems.alerts import Alert, AlertChannel, AlertSilence
@@ -80,7 +80,7 @@ class Configuration:
         await self._write(decide)
 
     async def test(self, name: str) -> None:
-        """Send a test message from this manager."""
+        """Send a test message from this manager. Its success ends the channel's problem."""
         channel, now, operations = self._channel(name), self._clock.now(), self._operations
         alert = Alert(
             id=Alert.id_for(f"test-{operations.ids.new()[:7]}"),
@@ -98,6 +98,13 @@ class Configuration:
             await deliver(operations.sealer, channel, None if is_heartbeat else message, now)
         except Unavailable as error:
             raise Unavailable(f"channel {channel.name} failed: {error}") from error
+
+        def clear_error() -> Iterable[Change]:
+            stored = self._memory.keyed(AlertChannel, channel.name)
+            if stored is not None and stored.error and stored.sealed == channel.sealed:
+                yield Update(replace(stored, error=""))
+
+        await self._write(clear_error)
 
     async def change_settings(self, spec: SettingsSpec) -> None:
         fields: dict[str, Any] = {

@@ -21,7 +21,7 @@ from manager.orchestration.controller_runner import Context
 from manager.store.commit import OUTCOME_SECONDS
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.api.problems import NO_QUORUM, TWO_MANAGERS, Problem, ProblemKind
+from shoal.model.api.problems import NO_QUORUM, NO_WRITES, TWO_MANAGERS, Problem, ProblemKind
 from shoal.model.changes import Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -121,9 +121,10 @@ class LeaderAlerts(_Notifier):
         await self._write(records.saving(self._memory, tracker.alerts.values()))
         await self._retire(tracker)
         await self._send_summary()
-        await self._outbox.beat()
+        await self._outbox.beat(self._operations.probe_write)
         errors, now = self._outbox.errors, self._clock.now()
-        await self._write(records.tidying(self._memory, tracker.alerts, errors, now))
+        if await self._write(records.tidying(self._memory, tracker.alerts, errors, now)):
+            errors.clear()  # a successful test message may now clear the stored error
 
     async def _send_summary(self) -> None:
         due = summaries.due_summary(self._memory, self._operations.me, self._clock.now())
@@ -134,7 +135,7 @@ class LeaderAlerts(_Notifier):
 
 
 class LeaderlessAlerts(_Notifier):
-    """Sends alerts for a lost quorum, and for a full store or disk while there is no leader."""
+    """Sends alerts for a lost quorum, and for what keeps the cluster from electing a leader."""
 
     async def reconcile(self, copy: LocalCopy) -> float | None:
         if not self._memory.all_keyed(AlertChannel):
@@ -162,7 +163,8 @@ class LeaderlessAlerts(_Notifier):
         firing = {
             alert.cause for alert in self._memory.all_keyed(Alert) if not alert.resolved_at
         }
-        self._observe(tracker, [p for p in found if p.kind in kinds and p.id not in firing])
+        own = (p for p in found if p.kind in kinds or p.id == NO_WRITES)
+        self._observe(tracker, [p for p in own if p.id not in firing])
         await self._outbox.send(tracker)
 
 

@@ -1,5 +1,6 @@
 """Sends due alerts to all channels concurrently, and backs off from failing channels."""
 
+import math
 from collections.abc import Awaitable, Callable, Container, Iterator
 from datetime import datetime
 
@@ -32,7 +33,8 @@ class Outbox:
     Channels are keyed by their encrypted spec, so an edited channel counts as new.
 
     Attributes:
-        errors: the error of each channel's last message; empty if it was delivered.
+        errors: the error of each channel's last message, until that is stored; empty if the
+            message was delivered.
     """
 
     def __init__(self, view: View, me: NodeID, deliver: Deliver, clock: Clock) -> None:
@@ -59,17 +61,21 @@ class Outbox:
         await run_all(send(channel) for channel in self._ready() if channel.name in channels)
         return {name for name, last in self._announced.items() if last == message.id}
 
-    async def beat(self) -> None:
-        """Call the heartbeat URLs that are due, unless they watch the old cluster."""
+    async def beat(self, probe_write: Callable[[], Awaitable[ClusterError | None]]) -> None:
+        """Call the heartbeat URLs that are due, if the cluster can be changed."""
         if HEARTBEATS.holds(self._view):  # they would hide the old cluster's death
             return
         now, pause = monotonic(), settings_of(self._view).heartbeat
-        for channel in self._ready():
-            last = self._beats.get(channel.sealed)
-            is_due = channel.kind == ChannelKind.HEARTBEAT and (
-                last is None or now - last >= pause
-            )
-            if is_due and await self._try(channel, None):
+        due = [
+            channel
+            for channel in self._ready()
+            if channel.kind == ChannelKind.HEARTBEAT
+            if now - self._beats.get(channel.sealed, -math.inf) >= pause
+        ]
+        if not due or await probe_write() is not None:
+            return
+        for channel in due:
+            if await self._try(channel, None):
                 self._beats[channel.sealed] = now
 
     def _ready(self) -> Iterator[AlertChannel]:

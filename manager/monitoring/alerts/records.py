@@ -77,7 +77,8 @@ def tidying(
             yield Group((Delete(silence),))
     for channel in view.all_keyed(AlertChannel):
         if (error := errors.get(channel.sealed, channel.error)) != channel.error:
-            yield Group((Update(replace(channel, error=error)),))
+            since = channel.updated_at if channel.error else now
+            yield Group((Update(replace(channel, error=error, updated_at=since)),))
 
 
 def _entry(alert: Alert, action: str, time: datetime) -> Record:

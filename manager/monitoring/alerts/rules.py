@@ -12,6 +12,7 @@ from shoal.model.api.problems import (
     KEPT_NETWORKS,
     NO_QUORUM,
     NO_REPORT,
+    OF_CHANNEL,
     OF_CRON_RUN,
     OF_GIT,
     OF_HOST,
@@ -37,7 +38,7 @@ from shoal.model.problems.alerts import (
 
 ALL = "all"
 RESOLVED = "resolved"
-_GIVE_UP_AFTER = timedelta(days=1)
+_STALE_AFTER = timedelta(days=1)
 _RANKS: dict[str, int] = {severity: rank for rank, severity in enumerate(reversed(Severity))}
 _OF_HOSTS = (ProblemKind.HOST_LOST, ProblemKind.DISK_FILLING)
 _RISKS = (
@@ -168,10 +169,12 @@ class Tracker:
     def _is_due(self, view: View, alert: Alert, channel: AlertChannel, now: datetime) -> bool:
         last = alert.deliveries.get(channel.name)
         if alert.resolved_at is not None:
-            is_recent = now - alert.resolved_at < _GIVE_UP_AFTER
-            return last is not None and last.told != RESOLVED and is_recent
+            return _is_unresolved_at(alert, channel) and (
+                now - alert.resolved_at < _STALE_AFTER or alert is self._last_owed(channel)
+            )
         if (
             alert.cause not in self.problems
+            or alert.cause == OF_CHANNEL + channel.name
             or _RANKS.get(alert.severity, 0) < _RANKS.get(channel.severity, 0)
             or is_silenced(view, alert, now)
         ):
@@ -180,6 +183,13 @@ class Tracker:
             return True
         repeat = 0 if alert.kind == ProblemKind.ROLLED_BACK else settings_of(view).repeat
         return 0 < repeat <= abs(now - last.at).total_seconds()  # the clock may be set back
+
+    def _last_owed(self, channel: AlertChannel) -> Alert | None:
+        """Return the resolved alert with which a failing channel is retried, however old."""
+        if not channel.error:
+            return None
+        owed = (a for a in self.alerts.values() if _is_unresolved_at(a, channel))
+        return max((a for a in owed if a.resolved_at), key=lambda a: a.created_at, default=None)
 
     def delivered(self, alert: Alert, channel: str, now: datetime) -> None:
         told = RESOLVED if alert.resolved_at is not None else alert.severity
@@ -204,6 +214,12 @@ class Tracker:
             for alert in self.alerts.values()
             if alert.resolved_at and alert.id not in owed
         ]
+
+
+def _is_unresolved_at(alert: Alert, channel: AlertChannel) -> bool:
+    """Whether the alert was sent to the channel, even in vain, and its end was not."""
+    last = alert.deliveries.get(channel.name)
+    return last is not None and last.told != RESOLVED
 
 
 def _timers(

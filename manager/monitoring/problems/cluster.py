@@ -7,13 +7,12 @@ from urllib import parse
 from manager.backup.cluster.status import overdue
 from manager.ingress.certificates.status import WARN_BEFORE
 from manager.monitoring.problems.facts import Facts
-from manager.monitoring.problems.hosts import bring_back
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.store_outages import store_outages
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.view import View, is_lost
 from shoal.model.api.problems import (
-    NO_QUORUM,
     TWO_MANAGERS,
     Action,
     Problem,
@@ -21,7 +20,6 @@ from shoal.model.api.problems import (
     Request,
     Severity,
 )
-from shoal.model.api.quorum import RECOVER_COMMAND
 from shoal.model.api.routes.shoal_routes import (
     BACKUP_RUN,
     CERTIFICATE_REMOVE,
@@ -34,11 +32,10 @@ from shoal.model.problems.store_usage import DATA_LIMIT, store_warning
 
 
 def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield a problem if the quorum is lost, or at risk with exactly two managers."""
+    """Yield a problem if the store does not work, or if there are exactly two managers."""
     quorum = quorum_of(view)
-    if not facts.quorum:
-        yield _lost_quorum(view, facts)
-    elif quorum.managers == quorum.reachable == 2:
+    yield from store_outages(view, facts)
+    if facts.quorum and quorum.managers == quorum.reachable == 2:
         has_worker = any(n.manager is None and not is_lost(n) for n in view.nodes())
         promote = (
             "shoal node promote NODE" if has_worker else "shoal node add --manager USER@HOST"
@@ -52,32 +49,6 @@ def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
             " tolerate the loss of one.",
             actions=(Action(label="Add a third manager", command=promote, link="/hosts"),),
         )
-
-
-def _lost_quorum(view: View, facts: Facts) -> Problem:
-    quorum = quorum_of(view)
-    lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
-    names = sorted(node.name for node in lost)
-    anew = Action(
-        label="If they are permanently lost, continue with the managers that are left, and"
-        " lose changes that only the others have",
-        command=RECOVER_COMMAND,
-    )
-    check = Action(label="Check each manager", command="shoal doctor")
-    return Problem(
-        id=NO_QUORUM,
-        kind=ProblemKind.QUORUM_LOST,
-        severity=Severity.CRITICAL,
-        title="The managers have no quorum",
-        reason=sentences(
-            f"The cluster needs {quorum.needed} of its {quorum.managers} managers",
-            f"There is no response from {listed(names) or 'their store'}",
-            "Containers keep running, but nothing can be changed and no task is replaced",
-        ),
-        since=facts.now,
-        hosts=tuple(names),
-        actions=(bring_back(view, lost[0]), anew) if lost else (check,),
-    )
 
 
 def store_problems(

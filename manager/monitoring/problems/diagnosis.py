@@ -14,6 +14,7 @@ from manager.monitoring.problems import (
     volumes,
 )
 from manager.monitoring.problems.advice import would_take
+from manager.monitoring.problems.alert_channels import failing_channels
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.container_data import data_outside_volumes
@@ -157,6 +158,7 @@ def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
     yield from unsteady_leader(view, facts)
     yield from copied_nodes(view)
     yield from cut_off_services(view)
+    yield from failing_channels(view, facts)
 
 
 def _of_backups(view: View, facts: Facts) -> Iterator[Problem]:

@@ -40,6 +40,17 @@ class PartialApp(Struct, frozen=True, kw_only=True):
     since: datetime
 
 
+class OtherManagers(Struct, frozen=True, kw_only=True):
+    """What the others have told a manager whose own store is silent.
+
+    `unknown` has those that have not said that they lack a quorum too.
+    """
+
+    asked_by: NodeID
+    have_quorum: bool
+    unknown: frozenset[NodeID]
+
+
 class Facts(Struct, frozen=True, kw_only=True):
     """Observed cluster state. If `quorum` is false, `now` is when the quorum was lost.
 
@@ -52,6 +63,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     now: datetime
     eager: bool = False
     quorum: bool = True
+    other_managers: OtherManagers | None = None
+    write_failure: str = ""
     silent: frozenset[NodeID] = frozenset()
     long_silent: frozenset[NodeID] = frozenset()
     unreported: frozenset[NodeID] = frozenset()

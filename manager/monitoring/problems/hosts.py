@@ -37,8 +37,14 @@ def on_host(view: View, node: Node, command: str) -> str:
     return f"ssh {quote(f'root@{contact_address_of(view, node)}')} {command}"
 
 
-def bring_back(view: View, node: Node) -> Action:
+def restart_shoal(view: View, node: Node) -> Action:
+    """Return the restart of a node's daemons and its etcd. Containers keep running."""
     command = on_host(view, node, "systemctl restart shoal")
+    return Action(label=f"Restart Shoal on {node.name}", command=command)
+
+
+def bring_back(view: View, node: Node) -> Action:
+    command = restart_shoal(view, node).command
     return Action(label=f"Power on {node.name}, or restart Shoal there", command=command)
 
 

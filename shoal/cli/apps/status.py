@@ -112,7 +112,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     elif has_quorum:
         apps = await client.get(APP_LIST.path(), list[AppStatus])
     status = Status(
-        down=is_down(problems, apps, of_cluster=not is_named),
+        down=not has_quorum or is_down(problems, apps, of_cluster=not is_named),
         problems=problems,
         apps=apps,
         node_dependencies=await _node_dependencies(client, apps) if has_quorum else None,
@@ -126,7 +126,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
             client, apps, apps[0].name if is_named else _app_of_directory(arguments)
         )
     else:
-        print(f"\nWithout a quorum the state of the apps is unknown. {_WITHOUT_MANAGER}")
+        print(f"\nThis manager does not know the state of the apps. {_WITHOUT_MANAGER}")
     if status.node_dependencies is not None:
         print_dependencies(status.node_dependencies, problems, has_apps=bool(apps))
     return int(status.down)

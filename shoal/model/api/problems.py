@@ -25,7 +25,9 @@ class ProblemKind(StrEnum):
     """
 
     QUORUM_LOST = "quorum-lost"
-    """The store does not answer for 3 s. Everything else is then the last known state."""
+    """The store does not answer for 3 s, and no other manager confirms a quorum. Everything
+    else is then the last known state. Or the store takes no write for 5 s.
+    """
     HOST_LOST = "host-lost"
     """A node's agent has lost its session, or is refused because [the store has returned to an
     earlier state](docs/guides/disaster-recovery.md#the-only-manager-returns-to-a-snapshot).
@@ -35,7 +37,7 @@ class ProblemKind(StrEnum):
     NODE_UNREACHABLE = "node-unreachable"
     """A node is ready, but VXLAN traffic or managers do not reach it: [the
     mesh](docs/guides/troubleshooting.md#check-the-mesh) has no path, or a node without a mesh
-    is behind NAT.
+    is behind NAT. As a warning also: an alert channel keeps failing.
     """
     STORE_FILLING = "store-filling"
     """The managers' store is 80% full."""
@@ -111,7 +113,7 @@ class ProblemKind(StrEnum):
     expired.
     """
     QUORUM_AT_RISK = "quorum-at-risk"
-    """There are two managers."""
+    """There are two managers, or the store of one manager does not work."""
     BACKUP_OVERDUE = "backup-overdue"
     """A scheduled cluster backup failed or is late, or the CA has changed since the last one.
     """
@@ -129,6 +131,10 @@ class ProblemKind(StrEnum):
 
 NO_QUORUM, TWO_MANAGERS = "quorum", "managers"
 """The IDs of a lost quorum and of the risk of two managers. Others have their kinds too."""
+NO_WRITES = "store-writes"
+"""The ID of the problem that the store takes no writes."""
+OF_CHANNEL = "alert-channel/"
+"""With a channel's name, the ID of the problem that its messages keep failing."""
 NO_REPORT = "no-report"
 """The ID of the notice that the diagnosis lacks the reports of some nodes."""
 EARLIER_STATE = "earlier-state"

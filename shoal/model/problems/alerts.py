@@ -33,7 +33,8 @@ class AlertChannel(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         destination: the non-secret part of the URL.
-        error: why the leader's last message was not delivered.
+        error: why the leader's last message was not delivered. With one, `updated_at` is
+            when the messages began to fail.
     """
 
     table = "alert-channel"

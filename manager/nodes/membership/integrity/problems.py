@@ -109,5 +109,9 @@ def unavailable(symptom: str) -> HostProblem:
         severity=Severity.ERROR,
         title="The manager's etcd does not work",
         reason=f"{symptom}. This manager neither serves nor votes.",
-        remedies=(_LOG, Remedy(label="Check the host and its ports", command="shoal doctor")),
+        remedies=(
+            Remedy(label="Restart Shoal and its etcd", command="systemctl restart shoal"),
+            _LOG,
+            Remedy(label="Check the host and its ports", command="shoal doctor"),
+        ),
     )
