@@ -75,6 +75,7 @@ class VolumeJobs:
         async with self._tunnels.restic(job.access) as restic:
             keeps_services_stopped = job.tags.get("reason") == BEFORE_RESTORE
             ranked = restic.urgent() if keeps_services_stopped else restic
+            ranked = ranked.with_small_packs() if job.resumes else ranked
             return await VolumeBackup(self._engine, ranked, job, report).run()
 
     @asynccontextmanager

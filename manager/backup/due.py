@@ -30,6 +30,8 @@ class Job(Struct, frozen=True, kw_only=True):
 
 CLUSTER = Job(retry=_MINUTE)
 VOLUME = Job(retry=_MINUTE, longest_retry=_HOUR)
+RESUMED_VOLUME = Job(retry=timedelta(seconds=15), longest_retry=_HOUR)
+"""After an attempt has uploaded data, and then lost the node or the storage."""
 DEFINITION = IMAGES = Job(retry=5 * _MINUTE)
 TEST = Job(every=timedelta(days=7), retry=6 * _HOUR)
 UPKEEP = Job(every=23 * _HOUR)

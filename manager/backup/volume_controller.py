@@ -1,7 +1,7 @@
 """The leader's controller that starts volume backups when due, restores and their tests."""
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime, timedelta
@@ -14,12 +14,20 @@ from manager.backup.restore_tests import RestoreTests
 from manager.backup.take_over import paused_place
 from manager.backup.volume_restore.restore_job import RestoreJob
 from manager.backup.volume_restore.switch_job import Switches, due_switches
+from manager.backup.volumes.admission import LONG_SECONDS, Turn
 from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
+from manager.backup.volumes.kept_uploads import work_changes
 from manager.backup.volumes.order import peers, waits_for_database
-from manager.backup.volumes.rollout_backups import advancing, is_due_anyway, unawaited
+from manager.backup.volumes.rollout_backups import (
+    advancing,
+    is_due_anyway,
+    noting_wait,
+    unawaited,
+)
+from manager.backup.volumes.running_jobs import TEST, RunningJobs
 from manager.backup.volumes.status import (
     Schedule,
     is_requested,
@@ -35,7 +43,6 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import insert
 from manager.volumes.moves import switching_volumes
-from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.data_work import DataWork
@@ -44,19 +51,16 @@ from shoal.model.backups.volume_backups import AppRestore, DatabaseBackup, Volum
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.states import TaskState
 
-AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
 HEAD_START = 5.0
 """The seconds for which a scheduled backup waits for the cluster's, and for one that has just
 begun on its node. Each needs over 32 MB to open its key, and most have ended by then."""
 MEMBERS_AT_ONCE = 9
-"""The volumes of a member group exceed the limits above, to be read at the same time."""
+"""The volumes of a member group exceed the limits of `admission`, to be read together."""
 START_WAIT = timedelta(minutes=5)
 """How long a due backup waits for other members, and for a starting task, whose database cannot
 be dumped yet."""
 RESTORE_SHOWN_FOR = timedelta(days=1)
 _START_POLL_SECONDS = 2.0
-_TEST = "restore test"
-"""The key of its job, so that only one runs."""
 
 
 class VolumeBackups:
@@ -70,13 +74,11 @@ class VolumeBackups:
         self._tools = tools
         self._view = tools.memory
         self._jobs = jobs
-        self._backups: dict[str, AppVolume] = {}
-        self._begun: dict[str, float] = {}
+        self._running = RunningJobs(tools.memory, jobs)
         self._thinnings = defaultdict[str, Thinning](Thinning)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._marking = asyncio.Lock()
         self._tests = RestoreTests(tools)
-        self._tested: AppVolume | None = None
 
     async def reconcile(self) -> float | None:
         view, now = self._view, self._tools.clock.now()
@@ -99,10 +101,11 @@ class VolumeBackups:
             if not is_paused
         ]
         tests = self._due_tests(covered, restores, now)
-        goes_on = self._tested is not None and any(_is_same(self._tested, v) for v in tests)
+        tested = self._running.tested
+        goes_on = tested is not None and any(_is_same(tested, v) for v in tests)
         switches = {record.job: record.app for record in due_switches(view)}
         keys = {*(v.key for v in able), *(r.run for r in restores), *switches}
-        self._cancel_all_but(keys | {_TEST} if goes_on else keys)
+        self._running.cancel_all_but(keys | {TEST} if goes_on else keys)
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
         for job, app in switches.items():
@@ -112,9 +115,38 @@ class VolumeBackups:
             return 0.0
         if schedule is None:
             return LONGEST_SLEEP if view.all_keyed(AppRestore) else None
-        seconds = min([LONGEST_SLEEP, *self._start_due(schedule, able, now)])
-        self._start_test(tests)
-        return seconds
+        return await self._start_jobs(schedule, able, tests, now)
+
+    async def _start_jobs(
+        self,
+        schedule: Schedule,
+        volumes: Sequence[AppVolume],
+        tests: Sequence[AppVolume],
+        now: datetime,
+    ) -> float:
+        """Start what may run, and store what rollouts wait for. Return the seconds to sleep."""
+        waits: dict[str, str] = {}
+        seconds = min([LONGEST_SLEEP, *self._start_due(schedule, volumes, now, waits)])
+        until_long = (LONG_SECONDS - turn.age for turn in self._running.backups)
+        seconds = min([seconds, *(left for left in until_long if left > 0)])
+        changes = [
+            change
+            for work in self._view.all_keyed(DataWork)
+            for change in noting_wait(
+                self._view,
+                work.app,
+                "" if self._running.serves_rollout_of(work.app) else waits.get(work.app),
+                now,
+            )
+        ]
+        if cancelled := self._running.take_cancelled():
+            records = (self._view.keyed(VolumeBackupRecord, key) for key in cancelled)
+            changes += (Update(replace(r, started_at=None)) for r in records if r is not None)
+        else:
+            self._start_test(tests)
+        if changes:
+            await self._write(changes)
+        return 0.0 if changes or cancelled else seconds
 
     async def _serve_rollouts(self, now: datetime) -> bool:
         """Request, complete and cancel the backups of rollouts. Return whether any was due."""
@@ -159,11 +191,9 @@ class VolumeBackups:
 
     def _start_test(self, due: Sequence[AppVolume]) -> None:
         """Start a test in a repository that no backup may be pruning."""
-        busy = {volume.name for volume in self._backups.values()}
-        ready = (volume for volume in due if volume.name not in busy)
-        if self._tested is None and (volume := next(ready, None)) is not None:
-            self._tested = volume
-            self._jobs.start(_TEST, partial(self._tests.run, volume))
+        ready = (v for v in due if not self._running.wait_of(Turn(volume=v, is_test=True)))
+        if self._running.tested is None and (volume := next(ready, None)) is not None:
+            self._running.start_test(volume, partial(self._tests.run, volume))
 
     def _record_changes(
         self, volumes: Sequence[AppVolume], covered: Sequence[AppVolume], now: datetime
@@ -175,6 +205,7 @@ class VolumeBackups:
         for record in view.all_keyed(VolumeBackupRecord):
             if record.id not in keys and not self._is_needed(record, now):
                 yield Delete(record)
+        yield from work_changes(view, covered, self._jobs.running, now)
         for finding in (*view.all_keyed(BackupDoubt), *view.all_keyed(RestoreTestRecord)):
             if view.keyed(VolumeBackupRecord, finding.id.partition("/")[2]) is None:
                 yield Delete(finding)
@@ -192,20 +223,17 @@ class VolumeBackups:
         is_new = record.is_restored and now - (record.ended_at or now) < START_WAIT
         return is_new or not report_of(self._view, origin.node_id).lacks(origin.volume)
 
-    def _cancel_all_but(self, keys: set[str]) -> None:
-        for key in self._jobs.running:
-            if key not in keys:
-                self._jobs.cancel(key)
-        running = set(self._jobs.running)
-        self._backups = {key: v for key, v in self._backups.items() if key in running}
-        self._begun = {key: self._begun[key] for key in self._backups}
-        if _TEST not in running:
-            self._tested = None
-
     def _start_due(
-        self, schedule: Schedule, volumes: Sequence[AppVolume], now: datetime
+        self,
+        schedule: Schedule,
+        volumes: Sequence[AppVolume],
+        now: datetime,
+        waits: dict[str, str],
     ) -> Iterator[float]:
-        """Start awaited backups, then the longest due; yield the seconds until the next."""
+        """Start awaited backups, then the longest due; yield the seconds until the next.
+
+        `waits` gets, by app, what its first due backup waits for.
+        """
         view = self._view
         records = {volume: record_of(view, volume.key, now) for volume in volumes}
         times = {
@@ -214,17 +242,28 @@ class VolumeBackups:
         for volume in sorted(volumes, key=lambda v: (not awaited_work(view, v.app), times[v])):
             if times[volume] > now and records[volume].started_at is None:
                 yield (times[volume] - now).total_seconds()
-            elif not self._has_room(volume) or self._is_held(volume):
-                continue
-            elif times[volume] > now:  # only its cleanup was interrupted
-                self._start(schedule, [volume], now)
+            elif self._is_held(volume):
+                waits.setdefault(volume.app, f"a move or restore of volume {volume.name}")
+            elif times[volume] > now:
+                self._resume_cleanup(schedule, volume, now)
+            elif (wait := self._running.wait_of_backup(volume)) and wait.gives_way is None:
+                waits.setdefault(volume.app, wait.reason)
             elif (seconds := self._head_start(schedule, volume, records[volume], now)) > 0:
                 yield seconds
-            elif not waits_for_database(view, volume, times, now):
-                if together := self._starting_with(schedule, volume, times, now):
-                    self._start(schedule, together, max(map(times.__getitem__, together)))
-                else:
-                    yield _START_POLL_SECONDS
+            elif waits_for_database(view, volume, times, now):
+                continue
+            elif not (together := self._starting_with(schedule, volume, times, now)):
+                waits.setdefault(volume.app, f"the start of a task with volume {volume.name}")
+                yield _START_POLL_SECONDS
+            elif wait and wait.gives_way:
+                self._running.cancel(wait.gives_way)
+                return  # or another backup would take the place
+            else:
+                self._start(schedule, together, max(map(times.__getitem__, together)))
+
+    def _resume_cleanup(self, schedule: Schedule, volume: AppVolume, now: datetime) -> None:
+        if not self._running.wait_of(Turn(volume=volume)):
+            self._start(schedule, [volume], now)
 
     def _head_start(
         self, schedule: Schedule, volume: AppVolume, record: VolumeBackupRecord, now: datetime
@@ -232,8 +271,7 @@ class VolumeBackups:
         """Return how long a due backup still waits for others; never if a user waits for it."""
         if is_requested(schedule, record):
             return 0.0
-        on_node = (v.key for v in self._backups.values() if v.node_id == volume.node_id)
-        ages = [monotonic() - self._begun[key] for key in on_node]
+        ages = [t.age for t in self._running.backups if t.volume.node_id == volume.node_id]
         ages.append((now - schedule.cluster.due_at).total_seconds())
         return max((HEAD_START - age for age in ages if age >= 0), default=0.0)
 
@@ -248,7 +286,7 @@ class VolumeBackups:
         is_asked_for = is_requested(schedule, record_of(self._view, volume.key, now))
         soon = now if is_asked_for else max(now, times[volume] + START_WAIT)
         others = peers(self._view, volume, [v for v, time in times.items() if time <= soon])
-        busy = {other.name for other in self._backups.values()}
+        busy = {turn.volume.name for turn in self._running.backups}
         is_patient = now - times[volume] < START_WAIT
         awaited = [volume, *(other for other in others if other.name not in busy)]
         ready = [
@@ -262,9 +300,8 @@ class VolumeBackups:
     def _start(self, schedule: Schedule, volumes: Sequence[AppVolume], due: datetime) -> None:
         start = JointStart((volume.key for volume in volumes), due)
         for volume in volumes:
-            self._backups[volume.key] = volume
-            self._begun[volume.key] = monotonic()
-            self._jobs.start(volume.key, partial(self._back_up, schedule, volume, start))
+            job = partial(self._back_up, schedule, volume, start)
+            self._running.start_backup(volume, job, group=volumes[0].key if volumes[1:] else "")
 
     def _is_starting(self, volume: AppVolume) -> bool:
         return any(
@@ -276,15 +313,9 @@ class VolumeBackups:
         held = [name for hold in self._view.all_keyed(VolumeHold) for name in hold.volumes]
         return volume.volume in (*held, *switching_volumes(self._view))
 
-    def _has_room(self, volume: AppVolume) -> bool:
-        running = self._backups.values()
-        on_node = Counter(other.node_id for other in running)[volume.node_id]
-        is_free = all(other.name != volume.name for other in running)
-        return is_free and len(running) < AT_ONCE and on_node < AT_ONCE_ON_A_NODE
-
     async def _back_up(self, schedule: Schedule, volume: AppVolume, start: JointStart) -> None:
         def is_being_tested() -> bool:
-            return self._tested is not None and self._tested.name == volume.name
+            return (tested := self._running.tested) is not None and tested.name == volume.name
 
         async with self._locked({volume.name}):
             thinning = self._thinnings[volume.key]

@@ -56,6 +56,7 @@ from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.backup_work import BackupWork
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.backups.known_directories import KnownDirectories
@@ -265,6 +266,7 @@ KINDS = (
     Kind(VolumeClaim, Owner.VOLUME, Lifetime.CUSTOM),  # <service name>/<slot>.<volume>
     Kind(VolumeBackupRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(DatabaseBackup, Owner.VOLUME, Lifetime.CUSTOM),  # <app>
+    Kind(BackupWork, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(BackupDoubt, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(RestoreTestRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(ClusterFormat, Owner.CLUSTER, Lifetime.CUSTOM),  # format

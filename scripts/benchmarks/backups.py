@@ -9,6 +9,9 @@ leaves the worker's network interface. Files are random bytes, and rows are 1 KB
                 hundredth row, which changes every chunk of the dump
     recovery    instead: `shoal cluster create --from` after a total loss, beside restic by
                 hand, with --recovery-megabytes of data and with ten times as much
+    dropped     instead: a first backup of 300 MB on hosts with 2 GB of memory, over a link of
+                20 Mbit/s that drops all packets for 5 s every minute
+    reset       the same, but the link resets all connections
 """
 
 import json
@@ -22,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from scripts.benchmarks.broken_link import CUTS, broken_link
 from scripts.benchmarks.recovery import recovery
 from scripts.benchmarks.tools.host import MEGABYTE, peak_megabytes, wait_until
 from tests.e2e.cluster import ROOT, Cluster, container_of
@@ -164,7 +168,7 @@ _CHANGES: dict[str, Callable[[_Bench, int], Figures]] = {
     "one-file": _one_file,
     "postgres": _postgres,
 }
-PARTS = (*_CHANGES, "recovery")
+PARTS = (*_CHANGES, "recovery", *CUTS)
 
 
 def backups(
@@ -177,7 +181,7 @@ def backups(
         found = {f"{megabytes} MB": _measure(changes, megabytes) for megabytes in sizes}
     if "recovery" in parts:
         found["recovery"] = recovery(recovery_megabytes)
-    return found
+    return found | {cut: broken_link(cut) for cut in CUTS if cut in parts}
 
 
 def _measure(parts: Sequence[str], megabytes: int) -> dict[str, Any]:

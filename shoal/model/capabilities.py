@@ -65,6 +65,7 @@ class Capability(Enum):
     BACKUP_FILES = "0.7", "reading files from a backup"
     VERIFY_LIMIT = "0.7", "a limit for the checks of backups"
     ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
+    BACKUP_WAIT = "0.7", "--backup-wait"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"
     PREPARED_MOVES = "0.7", "a rebalance that fetches its image before it stops a task"
 

@@ -144,6 +144,11 @@ DUMP_TIMEOUT = "shoal.backup.timeout"
 """Service label (`1h`): How long a dump may write nothing before the backup fails (default 15
 minutes).
 """
+BACKUP_WAIT = "shoal.backup.wait"
+"""Service label (`10m`): How long a deploy or update of the app [waits for its
+backup](docs/reference/apps.md#backups-before-an-update). The longest of the app's services
+counts, and `--backup-wait` overrides it.
+"""
 RESTORE_TEST = "shoal.backup.test"
 """Service label (`false`): Turns off [restore tests](docs/reference/backups.md#restore-tests)
 of the volumes that the service writes to.
@@ -318,6 +323,7 @@ OF_SERVICES: Mapping[str, Check] = {
     LOAD_COMMAND: _command_correction,
     DUMP_PATH: _path_correction,
     DUMP_TIMEOUT: _duration_correction,
+    BACKUP_WAIT: _duration_correction,
     RESTORE_TEST: _bool_correction,
 }
 """Validators by service label. A name ending in a dot matches as a prefix."""

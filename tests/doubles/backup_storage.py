@@ -16,6 +16,8 @@ class Repository:
         self.size = self.most_bytes = 0
         self.prunes = 0
         self.listings = 0
+        self.indexings = 0
+        self.has_received_data = False
 
     async def snapshots(self):
         self.listings += 1
@@ -27,6 +29,9 @@ class Repository:
 
     async def record_size(self, _snapshot, _size):
         """The snapshot already has its size."""
+
+    async def index_uploads(self):
+        self.indexings += 1
 
     async def data_size(self):
         return self.size

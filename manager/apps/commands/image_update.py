@@ -76,6 +76,7 @@ async def update_intent(
         confirmed=() if is_scheduled else request.confirmed,
         request_id=request.request_id,
         backup=BackupRule.NONE if request.no_backup else backup,
+        backup_wait=request.backup_wait,
     )
 
 

@@ -74,6 +74,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         named=tuple(names[key] for key in request.services),
         forced=tuple(names[key] for key in forced),
         backup=BackupRule.NONE if request.no_backup else BackupRule.TRY,
+        backup_wait=request.backup_wait,
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
         commit=request.commit,

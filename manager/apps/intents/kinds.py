@@ -50,6 +50,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         is_from_git: a source's job asks for it, and no user is watching.
         skip_data_check: an image that does not suit a database's files is only a warning.
         backup: whether the app's volumes are backed up before an image changes.
+        backup_wait: the seconds to wait for that; 0 leaves it to the labels and the default.
     """
 
     app: AppSpec
@@ -62,6 +63,7 @@ class _Request(Struct, frozen=True, kw_only=True):
     is_from_git: bool = False
     skip_data_check: bool = False
     backup: BackupRule = BackupRule.NONE
+    backup_wait: int = 0
     swap: DataSwap | None = None
 
 

@@ -6,6 +6,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.history.releases import History
 from manager.apps.history.version_backups import present_data
 from manager.apps.intents.kinds import Deploy, UpdateImages
+from manager.apps.plan.backup_wait import labelled_wait, slow_backup_notices
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import ServiceStep
@@ -13,11 +14,11 @@ from manager.apps.render.target import Target
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.model.apps.data_work import (
-    DEPLOY_WAIT,
     BackupRule,
     DataWork,
     Stage,
     rollback_command,
+    wait_text,
 )
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import VolumeSchedule
@@ -49,12 +50,15 @@ async def with_data_work(
             raise
         warning = f"the volumes of {app} are not backed up first: {error}"
         return replace(plan, warnings=(*plan.warnings, warning))
+    if target.intent.backup_wait:
+        await require_new_managers(view, ask, Capability.BACKUP_WAIT)
     work = DataWork(
         id=DataWork.id_for(app),
         app=app,
         rollout="",
         stage=Stage.SWAP if rule is BackupRule.NONE else Stage.BACKUP,
         rule=rule,
+        wait_seconds=target.intent.backup_wait or labelled_wait(view, app, plan.services),
         backup=present_data(view, history, plan.version),
     )
     if swap is not None:
@@ -62,11 +66,13 @@ async def with_data_work(
         await checks.admit([Update(service) for service in view.services_of_app(app)])
         work = replace(work, job=swap.job, bound=swap.bound, retry=swap.retry)
     if rule is not BackupRule.NONE:
-        limit = f", for up to {DEPLOY_WAIT.seconds} s" if rule is BackupRule.TRY else ""
+        wait = work.longest_wait
+        limit = f", for up to {wait_text(wait.total_seconds())}" if wait else ""
         has_flag = isinstance(target.intent, Deploy | UpdateImages)
         skip = "; --no-backup skips that" if has_flag else ""
         detail = f"the volumes of {app} are backed up first{limit}{skip}"
-        plan = replace(plan, details=(*plan.details, detail))
+        notices = (*plan.notices, *slow_backup_notices(view, work))
+        plan = replace(plan, details=(*plan.details, detail), notices=notices)
     return replace(plan, work=work)
 
 

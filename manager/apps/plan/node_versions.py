@@ -25,6 +25,7 @@ from shoal.model.objects import Node
 from shoal.model.services.dockerenv import requested
 from shoal.model.services.endpoint_options import has_endpoint_options, has_lan_route
 from shoal.model.shoal_labels import (
+    BACKUP_WAIT,
     CHECK_DATA,
     IGNORE_PATHS,
     OVERLAP,
@@ -75,6 +76,7 @@ NEWER_LABELS = {
     REDIRECT_LABEL: Capability.REDIRECTS,
     UNPIN_PATHS: Capability.DATA_WORK,
     UPDATE_SCHEDULE: Capability.IMAGE_UPDATES,
+    BACKUP_WAIT: Capability.BACKUP_WAIT,
     IGNORE_PATHS: Capability.APP_LIFECYCLE,
 }
 """The `shoal.` labels since 0.4, each with a capability of the release that added it.

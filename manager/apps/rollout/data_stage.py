@@ -14,7 +14,7 @@ from manager.apps.rollout.service_stops import starting
 from manager.state.data_locks import awaited_work
 from manager.state.view import View, is_stopped
 from shoal.common.clock import Clock
-from shoal.model.apps.data_work import DEPLOY_WAIT, BackupRule, DataWork, Stage
+from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group, Update
@@ -39,11 +39,11 @@ class DataStage:
 
     @property
     def deadline(self) -> datetime | None:
-        """When the rollout goes on without its backup."""
+        """When the rollout stops waiting for its backup."""
         work = self._work
-        if work is None or (work.stage, work.rule) != (Stage.BACKUP, BackupRule.TRY):
+        if work is None or work.stage is not Stage.BACKUP or work.longest_wait is None:
             return None
-        return work.created_at + DEPLOY_WAIT
+        return work.created_at + work.longest_wait
 
     async def advance(self, steps: Callable[[], Iterable[ServiceStep]]) -> bool:
         """Go on as far as possible. Return whether the rollout may write its services."""
@@ -92,7 +92,7 @@ class DataStage:
             return Group((Update(replace(work, stage=Stage.FAILED, error=reason)),))
         if deadline is None or self._clock.now() < deadline:
             return Group(())
-        return Group((Update(work.after_backup(f"it took more than {DEPLOY_WAIT.seconds} s")),))
+        return Group((Update(work.after_wait(deadline - work.created_at)),))
 
     async def _start(self, names: Iterable[str]) -> None:
         def decide(name: str) -> Group:

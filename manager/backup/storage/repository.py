@@ -3,7 +3,7 @@
 import asyncio
 import hashlib
 import hmac
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -74,6 +74,10 @@ class _Key(msgspec.Struct, frozen=True):
     current: bool
 
 
+class _Lock(msgspec.Struct, frozen=True):
+    exclusive: bool
+
+
 class Repository:
     """A repository, opened by `Repositories`. `location` is its path or URL, for messages."""
 
@@ -84,6 +88,8 @@ class Repository:
         self.location = location
         self._passphrase = passphrase
         self._state = state
+        self.has_received_data = False
+        """Whether a node has uploaded a pack since the repository was opened."""
 
     async def exists(self) -> bool:
         """Whether it was created. Raises if it has lost its config or its keys."""
@@ -182,8 +188,33 @@ class Repository:
             )
             tunnel = Tunnel(agent_client(agents, node), access.tunnel, port)
             running = group.create_task(tunnel.run(), name="repository tunnel")
-            yield access
+            try:
+                yield access
+            finally:
+                self.has_received_data |= server.stored_packs > 0
             running.cancel()
+
+    async def index_uploads(self) -> None:
+        """Make the packs of an interrupted backup known, so that the next one reuses them.
+
+        restic writes an index only every ten minutes. A killed leader may have left its node's
+        lock. Such a shared lock is ignored, because this deletes no data.
+        """
+        if not await self._files.sizes(DATA):
+            return
+        await self._remove_stale_locks()
+        shared = [
+            name for name in await self._files.sizes(LOCKS) if await self._is_shared(name)
+        ]
+        async with self._restic(in_background=True, hidden_locks=shared) as restic:
+            is_renamed = b"\n  repair " in await restic.run("help")  # since 0.16
+            command = ("repair", "index") if is_renamed else ("rebuild-index",)
+            await restic.run(*command, "--quiet")
+
+    async def _is_shared(self, lock: str) -> bool:
+        async with self._restic() as restic:
+            printed = await restic.run("cat", "lock", lock, "--no-lock", "--quiet")
+        return not msgspec.json.decode(printed[printed.find(b"{") :], type=_Lock).exclusive
 
     async def snapshots(self) -> list[Snapshot]:
         """Return all snapshots, the oldest first. A recorded doubt appears as a tag."""
@@ -273,6 +304,10 @@ class Repository:
     async def prune(self) -> None:
         """Delete the data that no snapshot needs. No backup can run meanwhile."""
         await self._remove_stale_locks()
+        if not await self._files.sizes(SNAPSHOTS) and not await self._files.sizes(LOCKS):
+            for kind in (INDEX, DATA):  # restic would need room for its lock
+                for name in await self._files.sizes(kind):
+                    await self._files.delete(kind, name)
         try:
             await self._prune()
         except FailedPrecondition:  # repacking needs free space: make some, and try again
@@ -313,11 +348,15 @@ class Repository:
 
     @asynccontextmanager
     async def _restic(
-        self, permission: Permission = Permission.MAINTAIN, *, in_background: bool = False
+        self,
+        permission: Permission = Permission.MAINTAIN,
+        *,
+        in_background: bool = False,
+        hidden_locks: Collection[str] = (),
     ) -> AsyncIterator[Restic]:
         """Yield restic on this manager, with the passphrase. It is urgent by default."""
         try:
-            async with self._serving(permission) as (server, port, _):
+            async with self._serving(permission, hidden_locks) as (server, port, _):
                 restic = Restic(loopback_url(port, server.token), self._passphrase, self._state)
                 yield restic if in_background else restic.urgent()
         except ResticError as error:
@@ -333,7 +372,7 @@ class Repository:
 
     @asynccontextmanager
     async def _serving(
-        self, permission: Permission
+        self, permission: Permission, hidden_locks: Collection[str] = ()
     ) -> AsyncIterator[tuple[RepositoryServer, int, asyncio.TaskGroup]]:
         """Yield a server and its port. An error of it, or in the group, cancels the block."""
         failures = asyncio.Queue[ClusterError]()
@@ -341,7 +380,7 @@ class Repository:
         async def raise_failure() -> None:
             raise await failures.get()
 
-        server = RepositoryServer(self._files, permission, failures.put_nowait)
+        server = RepositoryServer(self._files, permission, failures.put_nowait, hidden_locks)
         with first_error():
             async with server.listening() as port, asyncio.TaskGroup() as group:
                 watching = group.create_task(raise_failure(), name="storage errors")

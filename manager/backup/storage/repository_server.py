@@ -9,7 +9,7 @@ import hashlib
 import hmac
 import re
 import socket
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import aclosing, asynccontextmanager
 from enum import Enum, auto
 
@@ -28,6 +28,7 @@ from manager.backup.storage.repository_files import (
     RepositoryFiles,
 )
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.storage_full import StorageFull
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 
@@ -72,6 +73,7 @@ class RepositoryServer:
     Args:
         fail: is called with an error of the storage. restic would only retry for minutes, and
             then report an HTTP status.
+        hidden_locks: restic does not see these locks.
     """
 
     def __init__(
@@ -79,7 +81,11 @@ class RepositoryServer:
         files: RepositoryFiles,
         permission: Permission,
         fail: Callable[[ClusterError], None],
+        hidden_locks: Collection[str] = (),
     ) -> None:
+        self._hidden_locks = hidden_locks
+        self._is_full = False
+        self.stored_packs = 0
         self._files = files
         self._permission = permission
         self._fail = fail
@@ -93,7 +99,8 @@ class RepositoryServer:
     async def listening(self) -> AsyncIterator[int]:
         """Yield the port. Afterwards, delete the locks and packs that a failed restic has left.
 
-        Those packs may have filled the storage, where `restic prune` then could not run.
+        A node's packs stay for its next attempt, unless they have filled the storage, where
+        `restic prune` then could not run.
         """
         server = web.Server(self._serve, access_log=None)
         runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_SECONDS)
@@ -107,6 +114,8 @@ class RepositoryServer:
 
     async def _close(self, runner: web.ServerRunner) -> None:
         await runner.cleanup()
+        if self._permission.is_of_node and not self._is_full:
+            self._unindexed_packs.clear()
         try:
             async with asyncio.timeout(_CLEANUP_SECONDS):
                 for kind, names in ((LOCKS, self._own_locks), (DATA, self._unindexed_packs)):
@@ -128,6 +137,7 @@ class RepositoryServer:
         except (_BadUpload, ConnectionError):
             status = 400
         except ClusterError as error:
+            self._is_full |= isinstance(error, StorageFull)
             self._fail(error)
             status = 500
         if request.writer.output_size and request.transport is not None:
@@ -161,6 +171,8 @@ class RepositoryServer:
             # restic tries the keys in this order, and spends half a second on each.
             others = () if self._permission.is_of_node else sorted(sizes.keys() - of_nodes)
             sizes = {name: sizes[name] for name in (*others, *of_nodes) if name in sizes}
+        elif kind == LOCKS:
+            sizes = {name: sizes[name] for name in sizes if name not in self._hidden_locks}
         self._sizes[kind] = sizes
         return sizes
 
@@ -213,6 +225,7 @@ class RepositoryServer:
         elif kind in (LOCKS, DATA) and await self._files.size(kind, name) is None:
             (self._own_locks if kind == LOCKS else self._unindexed_packs).add(name)
         await self._files.write(kind, name, _verified_body(request, name))
+        self.stored_packs += kind == DATA
 
 
 async def _verified_body(request: web.BaseRequest, name: str) -> AsyncIterator[bytes]:

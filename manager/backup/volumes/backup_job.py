@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 
 import structlog
 from msgspec.structs import replace
 
-from manager.backup.due import UPKEEP, due_at
+from manager.backup.due import UPKEEP, due_at, next_time
 from manager.backup.storage.checks import Checks
 from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
@@ -23,6 +23,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_a
 from manager.backup.volumes.failed_data import restore_doubt, trusting
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
+from manager.backup.volumes.kept_uploads import KeptUploads
 from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.restore_test_state import doubt_of, failed_test
@@ -41,6 +42,8 @@ from manager.backup.volumes.storages import read_saved
 from manager.backup.volumes.thinning import Thinning
 from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View, primary_of
+from shoal.common.backup.storage_full import StorageFull
+from shoal.common.clock import monotonic
 from shoal.model.backups.restore_tests import BackupDoubt
 from shoal.model.backups.take_over import TakenOver
 from shoal.model.backups.volume_backups import (
@@ -55,7 +58,7 @@ from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update
 from shoal.model.cluster_backups import MANUAL, SCHEDULED
 from shoal.model.defaults import image_of
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable, first_of
 from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import abandoned_hosts
@@ -64,7 +67,7 @@ from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, DOUBT, MEMBER_IM
 _log = structlog.get_logger(__name__)
 
 _MAX_HOURS = 24
-_FAILURES_BEFORE_PRUNING = 1
+_CLEANUP_CAN_WAIT = timedelta(days=1)
 
 
 class _Paused(FailedPrecondition):
@@ -93,6 +96,7 @@ class BackupJob:
         self._thinning = thinning
         self._now = tools.clock.now
         self._awaited = AwaitedBackup(tools.memory, volume, self._record)
+        self._uploads = KeptUploads(tools, volume)
 
     @property
     def _record(self) -> VolumeBackupRecord:
@@ -112,6 +116,11 @@ class BackupJob:
             self._start.leave(self._volume.key)
         if is_requested(self._schedule, begun):
             self._thinning.require()
+        # The rollout also waits for the app's next volumes, which need this job's place.
+        leaves_cleanup = (
+            self._awaited.is_awaited
+            and next_time(self._schedule.cluster.spec.cron, now) <= now + _CLEANUP_CAN_WAIT
+        )
         try:
             async with asyncio.timeout(_MAX_HOURS * 3600):
                 await self._mark_storage()
@@ -120,8 +129,9 @@ class BackupJob:
                     if not is_saved:  # else the last leader was lost while it cleaned up
                         await self._back_up_or_make_room(repository, begun)
                         is_saved = True
-                    await self._verify(repository)
-                    await self._thin(repository)
+                    if not leaves_cleanup:
+                        await self._verify(repository)
+                        await self._thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
             if isinstance(error, TimeoutError):
                 error = Unavailable(f"it did not end within {_MAX_HOURS} hours")
@@ -132,9 +142,16 @@ class BackupJob:
                 await self._store(warning=f"old backups were not deleted: {text}")
             else:
                 is_paused, failures = isinstance(error, _Paused), begun.failures + 1
-                failing = partial(self._awaited.failing, text)
+                is_lost = isinstance(first_of(error), Unavailable)
                 await self._end(
-                    begun, failing, error=text, failures=failures, is_paused=is_paused
+                    begun,
+                    lambda: [
+                        *self._awaited.failing(text),
+                        *self._uploads.failing(has_lost_contact=is_lost),
+                    ],
+                    error=text,
+                    failures=failures,
+                    is_paused=is_paused,
                 )
         await self._store(started_at=None)
 
@@ -183,11 +200,13 @@ class BackupJob:
     async def _back_up_or_make_room(
         self, repository: Repository, begun: VolumeBackupRecord
     ) -> None:
-        """Back up. If that keeps failing, thin the repository: the storage may be full."""
+        """Back up. A failure keeps the uploads, unless they are old or the storage is full."""
         try:
             await self._back_up(repository, begun)
+        except _Paused:
+            raise
         except ClusterError as error:
-            if begun.failures == _FAILURES_BEFORE_PRUNING and not isinstance(error, _Paused):
+            if isinstance(error, StorageFull) or self._uploads.have_expired:
                 try:
                     await self._thin(repository, is_urgent=True)
                 except ClusterError as second:
@@ -208,7 +227,11 @@ class BackupJob:
         run = self._run_of(begun)
         doubt = restore_doubt(tools.memory, volume, began_at)
         tags = self._tags(run, doubt)
+        # A new index could fail a restore test, or hide what the last check has found.
+        may_index = not begun.damage and not self._is_being_tested()
+        resumes = await self._uploads.begin(repository, may_index=may_index)
         await self._start.wait(volume.key)
+        started = monotonic()
         done = await tools.node_jobs.back_up(
             volume.node_id,
             volume.volume,
@@ -216,7 +239,9 @@ class BackupJob:
             tags,
             falls_back=may_fall_back(tools.memory, self._schedule, volume, began_at),
             is_retry=begun.failures > 0,
+            resumes=resumes,
         )
+        seconds = monotonic() - started
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
         self._thinning.count_backup(done.size)
         if done.doubts or doubt:
@@ -238,6 +263,7 @@ class BackupJob:
                 *self._doubting(began_at, (*done.doubts, doubt) if doubt else done.doubts),
                 *(() if doubt else trusting(tools.memory, volume)),
                 *self._leading(run, done),
+                *self._uploads.finishing(seconds),
                 *(saving() if run.is_requested else ()),  # retention keeps no other
             ],
             last=last,
@@ -338,7 +364,8 @@ class BackupJob:
         if is_unverified or self._is_being_tested() or self._has_failed_test():
             self._thinning.require()
             return  # an old backup may be the only intact one
-        prunes = is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now
+        is_due = due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now
+        prunes = is_urgent or (is_due and not self._uploads.are_kept_in_repository)
         if not (
             prunes or self._has_other_volumes() or self._thinning.is_due(self._schedule, now)
         ):
@@ -353,6 +380,7 @@ class BackupJob:
         if prunes:
             await repository.prune()
             await self._store(pruned_at=now)
+            await self._uploads.note_pruned()
 
     def _has_other_volumes(self) -> bool:
         """Then each backup thins: else a restore could take a dump, and much older files."""

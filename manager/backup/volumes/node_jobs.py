@@ -88,7 +88,7 @@ class NodeJobs:
         """Return jobs that load dumps with the specs that the app's rollout will write."""
         return NodeJobs(coming_view(self._view, self._sealer, app), self._agents, self._sealer)
 
-    async def back_up(
+    async def back_up(  # noqa: PLR0913 - the keywords are fields of the node's job
         self,
         node: NodeID,
         volume: str,
@@ -98,6 +98,7 @@ class NodeJobs:
         as_files: bool = False,
         falls_back: bool = False,
         is_retry: bool = False,
+        resumes: bool = False,
     ) -> BackedUp:
         """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
 
@@ -115,6 +116,7 @@ class NodeJobs:
                 sources=sources,
                 falls_back=falls_back,
                 is_retry=is_retry,
+                resumes=resumes,
             )
             result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
         if (done := result.backed_up) is None:

@@ -88,6 +88,17 @@ def advancing(view: View, app: str, now: datetime) -> tuple[Change, ...]:
     return Update(done), *keeping(view, app, work.backup, now)
 
 
+def noting_wait(view: View, app: str, reason: str | None, now: datetime) -> tuple[Change, ...]:
+    """Return the change that stores what a rollout's backup waits for.
+
+    `reason` is empty while the backup runs, and None between two of its volumes.
+    """
+    if (work := _awaiting(view, app)) is None or reason is None:
+        return ()
+    noted = replace(work, waits_for=reason, began_at=work.began_at or (None if reason else now))
+    return (Update(noted),) if noted != work else ()
+
+
 def unawaited(view: View) -> Iterator[VolumeBackupRecord]:
     """Yield the records whose backup was requested for a rollout that waits no longer.
 
@@ -131,6 +142,10 @@ class AwaitedBackup:
         self._rollout = (
             work.rollout if work and (begun.order or _snapshot(work, volume)) else ""
         )
+
+    @property
+    def is_awaited(self) -> bool:
+        return self._work() is not None
 
     def _work(self) -> DataWork | None:
         work = _awaiting(self._view, self._volume.app)

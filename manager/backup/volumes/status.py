@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.backup.due import VOLUME, due_at, next_time
+from manager.backup.due import RESUMED_VOLUME, VOLUME, due_at, next_time
 from manager.backup.storage.verification_rounds import verification_round
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
@@ -30,6 +30,7 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.backups.backup_work import BackupWork
 from shoal.model.backups.volume_backups import (
     DUMP,
     AppRestore,
@@ -95,6 +96,10 @@ def record_of(view: View, key: str, now: datetime) -> VolumeBackupRecord:
     )
 
 
+def work_of_volume(view: View, key: str) -> BackupWork:
+    return view.keyed(BackupWork, key) or BackupWork(id=BackupWork.id_for(key))
+
+
 def records_of_app(view: View, app: str) -> list[VolumeBackupRecord]:
     return [record for record in view.all_keyed(VolumeBackupRecord) if record.app == app]
 
@@ -157,13 +162,15 @@ def next_backup_at(
     if is_requested(schedule, record):  # its time names the run that the volumes share
         requests.append(record.order.at if record.order else schedule.volumes.updated_at)
         return due_at(VOLUME, None, now, requests=requests)
+    failures = max(record.failures, 1) if record.error and not record.is_paused else 0
+    lost_contacts = failures and work_of_volume(view, record.id.partition("/")[2]).lost_contacts
     return due_at(
-        VOLUME,
+        RESUMED_VOLUME if lost_contacts else VOLUME,
         record.ended_at or record.created_at,
         now,
         cron=schedule.cluster.spec.cron,
         is_first=record.is_restored or (record.last is None and not record.is_paused),
-        failures=max(record.failures, 1) if record.error and not record.is_paused else 0,
+        failures=lost_contacts or failures,
         requests=requests,
     )
 

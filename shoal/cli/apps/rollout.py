@@ -42,6 +42,23 @@ def add_skip_data_check(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def add_backup_arguments(parser: argparse.ArgumentParser, no_backup_help: str) -> None:
+    def wait(text: str) -> int:
+        if (value := math.ceil(seconds(text))) <= 0:
+            raise argparse.ArgumentTypeError("expected a duration such as 10m, or --no-backup")
+        return value
+
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--no-backup", action="store_true", help=no_backup_help)
+    either.add_argument(
+        "--backup-wait",
+        type=wait,
+        default=0,
+        metavar="DURATION",
+        help="how long to wait for the backup before an image changes, such as 10m",
+    )
+
+
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
     add_yes_argument(parser)
     add_progress_arguments(parser)

@@ -8,7 +8,12 @@ from shoal.cli.apps.lifecycle import add_targets_argument, selected_services
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import roll_out
-from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
+from shoal.cli.apps.rollout import (
+    RolloutClient,
+    add_backup_arguments,
+    add_rollout_arguments,
+    add_skip_data_check,
+)
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import require_release
@@ -22,9 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them"
     )
-    parser.add_argument(
-        "--no-backup", action="store_true", help="do not back up the app's volumes first"
-    )
+    add_backup_arguments(parser, "do not back up the app's volumes first")
     add_skip_data_check(parser)
     add_rollout_arguments(parser)
     set_action(parser, _main)
@@ -33,6 +36,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
     await require_release(client, "0.5", "`shoal update`")
+    if arguments.backup_wait:
+        await require_release(client, "0.7", "--backup-wait")
     app, services = await selected_services(client, arguments)
     current_result().app = app
     images = (service.image for service in (await app_status(client, app)).services)
@@ -41,6 +46,7 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
         timeout=arguments.timeout,
         skip_data_check=arguments.skip_data_check,
         no_backup=arguments.no_backup,
+        backup_wait=arguments.backup_wait,
         credentials=await credentials_for(images, say),
     )
     if arguments.dry_run:

@@ -1,6 +1,7 @@
 """Backup files in a directory; only their owner can read them."""
 
 import asyncio
+import errno
 import itertools
 import sys
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator
@@ -12,6 +13,7 @@ from typing import Any, Protocol
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.directory_program import DirectoryFiles
+from shoal.common.backup.storage_full import StorageFull
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition
 
@@ -111,4 +113,7 @@ def _errors(verb: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise FailedPrecondition(f"cannot {verb} {path}: {error.strerror}") from error
+        kind = (
+            StorageFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else FailedPrecondition
+        )
+        raise kind(f"cannot {verb} {path}: {error.strerror}") from error

@@ -35,6 +35,7 @@ _LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
 _TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
 """restic's buffers grow with the number of processors that it uses."""
 _CONNECTIONS = 3
+_SMALL_PACK_MEBIBYTES = 8
 _CHUNK_BYTES = 256 << 10
 _ERROR_BYTES = 16 << 10
 _ERROR_LINES = 4
@@ -102,13 +103,23 @@ class Restic:
         self._url = url
         self._key = key
         self._state = state
-        self._flags = ("-o", f"rest.connections={_CONNECTIONS}", *(["--no-lock"] * read_only))
+        self._flags: tuple[str, ...] = (
+            "-o",
+            f"rest.connections={_CONNECTIONS}",
+            *(["--no-lock"] * read_only),
+        )
         self._rank = Rank.BACKGROUND
 
     def urgent(self) -> "Restic":
         """Return restic with the rank of a service, for work that keeps one waiting."""
         other = copy.copy(self)
         other._rank = Rank.URGENT
+        return other
+
+    def with_small_packs(self) -> "Restic":
+        """Return restic for a link that breaks: each break loses the packs on their way."""
+        other = copy.copy(self)
+        other._flags = (*self._flags, f"--pack-size={_SMALL_PACK_MEBIBYTES}")
         return other
 
     async def run(

@@ -22,7 +22,8 @@ import aiohttp
 from yarl import URL
 
 from shoal.common.backup.chunks import ChunkReader
-from shoal.common.backup.s3_retries import RetryPolicy, is_temporary
+from shoal.common.backup.s3_retries import RetryPolicy, is_full, is_temporary
+from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable, shortened
 from shoal.common.outbound.http_client import failure_reason, read_small_body, send_request
@@ -281,7 +282,7 @@ class Bucket:
         _, content = await self._call(method, key, query, body)
         document = _parse(content)
         if document.tag == "Error":
-            raise self._refusal(key, HTTPStatus.OK, document)
+            raise self._refusal(method, key, HTTPStatus.OK, document)
         return document
 
     async def _call(
@@ -295,7 +296,7 @@ class Bucket:
                     content = await read_small_body(answer, _ANSWER_BYTES)
                 # Completing an upload can fail after the status 200 was sent.
                 if method == "POST" and (document := _parse(content)).findtext("{*}Code"):
-                    raise self._refusal(key, answer.status, document)
+                    raise self._refusal(method, key, answer.status, document)
                 return answer.headers.get("ETag", ""), content
             except Unavailable as error:
                 await self._wait_or_raise(error, failures)
@@ -342,14 +343,23 @@ class Bucket:
                 if answer.status >= 300:
                     content = await read_small_body(answer, _ANSWER_BYTES)
                     raise self._refusal(
-                        key, answer.status, _parse(content), retry_after_seconds(answer.headers)
+                        method,
+                        key,
+                        answer.status,
+                        _parse(content),
+                        retry_after_seconds(answer.headers),
                     )
                 yield answer
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Unavailable(f"{self._endpoint}: {failure_reason(error)}") from error
 
     def _refusal(
-        self, key: str, status: int, error: ElementTree.Element, wait: float | None = None
+        self,
+        method: str,
+        key: str,
+        status: int,
+        error: ElementTree.Element,
+        wait: float | None = None,
     ) -> ClusterError:
         code = error.findtext("{*}Code", "")
         said = ": ".join(filter(None, (code, error.findtext("{*}Message"))))
@@ -357,6 +367,8 @@ class Bucket:
             shortened(printable(said)) or f"HTTP status {status} without an S3 error response"
         )
         text = f"{self._url_of(key)}: {reason}"
+        if is_full(method, status, code):
+            return StorageFull(text)
         if is_temporary(status, code):
             return Unavailable(text, retry_after=wait)
         return _NoSuchUpload(text) if code == "NoSuchUpload" else FailedPrecondition(text)

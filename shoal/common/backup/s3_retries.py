@@ -24,6 +24,16 @@ def is_temporary(status: int, code: str) -> bool:
     return status >= _SERVER_ERROR and status not in (_NOT_IMPLEMENTED, _STORAGE_FULL)
 
 
+def is_full(method: str, status: int, code: str) -> bool:
+    """Whether a refusal may mean that the bucket has no room.
+
+    S3 has no code for that, and some providers deny an upload that exceeds a storage cap.
+    """
+    is_denied_upload = method in ("PUT", "POST") and code == "AccessDenied"
+    names_room = any(word in code.lower() for word in ("quota", "storagefull", "capexceeded"))
+    return status == _STORAGE_FULL or is_denied_upload or names_room
+
+
 class RetryPolicy(Struct, frozen=True, kw_only=True):
     """The delays between retries of one request.
 

@@ -7,11 +7,16 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from shoal.model.formats.units import go_duration
 from shoal.model.objects import KeyedObject
 from shoal.model.requested_backups import KEPT_FOR
+from shoal.model.shoal_labels import BACKUP_WAIT
 
 DEPLOY_WAIT = timedelta(seconds=60)
-"""How long a rollout with `BackupRule.TRY` waits for its backup."""
+"""How long a rollout with `BackupRule.TRY` waits for its backup, unless it sets a limit."""
+LONGER_WAIT = f"To wait longer, use --backup-wait or the service label {BACKUP_WAIT}"
+_NOTABLE_DELAY = timedelta(seconds=5)
+_PLAIN_SECONDS = 300
 ROLLBACK_RUN = "rollback-"
 """Begins the `run` of an `AppRestore` that must not go on without its rollout."""
 
@@ -21,7 +26,7 @@ class BackupRule(StrEnum):
 
     NONE = "none"
     TRY = "try"
-    """If backups are scheduled. After a failure or `DEPLOY_WAIT`, it warns and goes on."""
+    """If backups are scheduled. After a failure or its longest wait, it warns and goes on."""
     IF_SCHEDULED = "if-scheduled"
     """If backups are scheduled, the backup must succeed."""
     REQUIRED = "required"
@@ -100,6 +105,9 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
         rollout: the `uid` of that rollout.
         backup: the present data, with the snapshots that it has so far.
         requested_at: when an overtaken rollout requested the backups that are still open.
+        wait_seconds: how long the flag or label lets it wait for its backup; 0 if neither does.
+        began_at: when the first volume's backup began.
+        waits_for: what keeps the next volume's backup from beginning; empty while one runs.
         job: the ID of the job that replaces data, such as an `AppRestore.run`; empty if none.
         bound: the services whose present specs must never run on the new data.
         retry: the command that repeats the job.
@@ -117,6 +125,9 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     rule: BackupRule = BackupRule.NONE
     backup: VersionBackup
     requested_at: datetime | None = None
+    wait_seconds: int = 0
+    began_at: datetime | None = None
+    waits_for: str = ""
     job: str = ""
     bound: tuple[str, ...] = ()
     retry: str = ""
@@ -125,6 +136,27 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     detail: str = ""
     error: str = ""
     warnings: tuple[str, ...] = ()
+
+    @property
+    def longest_wait(self) -> timedelta | None:
+        """How long the rollout waits for its backup; None if it waits until that ends."""
+        if self.wait_seconds:
+            return timedelta(seconds=self.wait_seconds)
+        return DEPLOY_WAIT if self.rule is BackupRule.TRY else None
+
+    def after_wait(self, limit: timedelta) -> "DataWork":
+        """Return the work once its backup has missed the limit."""
+        waited = wait_text(limit.total_seconds())
+        delay = (self.began_at or self.created_at) - self.created_at
+        if self.waits_for or self.began_at is None:
+            cause = self.waits_for or "the leader to start it"
+            error = f"after {waited}, it was still waiting for {cause}"
+        elif delay >= _NOTABLE_DELAY:
+            late = wait_text(delay.total_seconds())
+            error = f"it could begin only after {late}, and had not ended after {waited}"
+        else:
+            error = f"it took more than {waited}"
+        return self.after_backup(f"{error}. {LONGER_WAIT}")
 
     def after_backup(self, error: str = "") -> "DataWork":
         """Return the work once its backup is complete, or has failed."""
@@ -143,6 +175,16 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
             "Fix that, or update with --no-backup, after which no rollback restores the data"
         )
         return replace(work, stage=Stage.FAILED, error=f"its backup failed: {error}. {advice}")
+
+
+def wait_text(seconds: float) -> str:
+    """Format a duration for the messages about a backup.
+
+    >>> wait_text(60), wait_text(600), wait_text(7290.4)
+    ('60 s', '10m0s', '2h1m30s')
+    """
+    whole = round(seconds)
+    return f"{whole} s" if whole < _PLAIN_SECONDS else go_duration(whole)
 
 
 def rollback_command(app: str, version: int, backup: str = "") -> str:

@@ -37,6 +37,8 @@ class BackupJob(FullJSON, frozen=True, kw_only=True):
     `falls_back`: save the files if the dump fails. Managers that would not read
     `BackedUp.dump_error` do not set it. For a task that starts or stops, that also takes
     `is_retry`: the previous attempt has failed.
+
+    `resumes`: the previous attempt was interrupted, so this one uploads smaller packs.
     """
 
     volume: str
@@ -45,6 +47,7 @@ class BackupJob(FullJSON, frozen=True, kw_only=True):
     sources: tuple[DumpSource, ...] = ()
     falls_back: bool = False
     is_retry: bool = False
+    resumes: bool = False
 
 
 class DumpLoader(FullJSON, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 from base64 import b64encode
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from io import BytesIO
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from manager.backup.storage.repository_server import Permission, RepositoryServe
 from manager.backup.storage.verification_rounds import PARTS
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
+from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import SystemClock
 from shoal.model.cluster_backups import Destination
 from shoal.model.errors import (
@@ -40,6 +41,8 @@ from shoal.model.errors import (
 )
 from tests.integration.repository_node import running_node
 from tests.integration.s3_server import KEYS, PREFIX, s3_server
+from tests.polling import until
+from tests.small_file_system import small_file_system
 from tests.tools import tool
 
 pytestmark = pytest.mark.timeout(600)
@@ -171,6 +174,69 @@ async def test_failed_input_leaves_no_snapshot_and_no_lock(
     assert not files_in(folder / "locks")
 
 
+async def interrupt_after_first_pack(work: Path, repository, folder: Path, data: bytes) -> None:
+    before = len(files_in(folder / "data"))
+
+    async def interrupted() -> AsyncIterator[bytes]:
+        yield data
+        await until(lambda: len(list(folder.glob("data/*/[0-9a-f]*"))), lambda n: n > before)
+        raise Unavailable("the link is cut")
+
+    with pytest.raises(Unavailable):
+        await back_up(work, repository, interrupted())
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("between", ["nothing", "check", "lock of a killed leader"])
+async def test_next_backup_reuses_the_packs_of_an_interrupted_one(folder, tmp_path, between):
+    data = random.Random(3).randbytes(30 << 20)
+    async with opened(tmp_path) as repositories:
+        repository = await repositories.open("data")
+        await interrupt_after_first_pack(tmp_path, repository, folder, data)
+        assert repository.has_received_data
+        if between == "check":
+            await repository.verify(0)
+        async with AsyncExitStack() as stack:
+            if between == "lock of a killed leader":  # to restic, it is as alive as this one
+                command = (tool("restic"), "--no-cache", "--repo", folder, "backup", "--stdin")
+                other = await asyncio.create_subprocess_exec(
+                    *command, stdin=subprocess.PIPE, env={"RESTIC_PASSWORD": PASSPHRASE}
+                )
+                stack.push_async_callback(other.communicate)
+                stack.callback(other.terminate)
+                await until(lambda: files_in(folder / "locks"), bool)
+            await repository.index_uploads()
+        await back_up(tmp_path, repository, once(data))
+    assert sum(map(len, files_in(folder / "data").values())) < len(data) + 2 * len(CONTENT)
+    assert (
+        await asyncio.to_thread(plain_restic, str(folder), "dump", "latest", "/stdin") == data
+    )
+
+
+@pytest.mark.root
+@pytest.mark.release
+async def test_prune_frees_a_disk_that_the_uploads_of_a_first_backup_have_filled(
+    prepared: Path, tmp_path: Path
+):
+    (tmp_path / "store").mkdir()
+    with small_file_system(tmp_path / "store", 24):
+        folder = shutil.copytree(prepared, tmp_path / "store", dirs_exist_ok=True)
+        folder /= "volumes/data"
+        shutil.rmtree(folder / "snapshots")
+        async with opened(tmp_path) as repositories:
+            repository, data = (
+                await repositories.open("data"),
+                random.Random(3).randbytes(30 << 20),
+            )
+            await interrupt_after_first_pack(tmp_path, repository, folder, data)
+            with pytest.raises(OSError, match="No space"):
+                (tmp_path / "store/other").write_bytes(data)
+            with pytest.raises(StorageFull):
+                await repository.index_uploads()
+            await repository.prune()
+        assert not files_in(folder / "data")
+
+
 @pytest.mark.root
 async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp_path: Path):
     before = files_in(folder)
@@ -178,7 +244,7 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
     await asyncio.to_thread(subprocess.run, mount, check=True)
     try:
         async with opened(tmp_path) as repositories:
-            with pytest.raises(FailedPrecondition, match=r"data/.*No space left on device"):
+            with pytest.raises(StorageFull, match=r"data/.*No space left on device"):
                 await back_up(tmp_path, await repositories.open("data"), once(CONTENT[::-1]))
         assert not files_in(folder / "data")
     finally:
@@ -405,7 +471,9 @@ async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
             assert await status("POST", f"data/{path.name}", content) in (200, 403)
         name = hashlib.sha256(b"new").hexdigest()
         assert await status("POST", f"keys/{name}", b"new") == 403
-        for kind in ("locks", "data"):  # the server deletes these two when the job ends
+        for kind in ("locks", "data"):
             added = await status("POST", f"{kind}/{name}", b"new")
             assert added == (200 if permission is Permission.APPEND else 403)
+    if permission is Permission.APPEND:  # the lock ends with the job, and the pack stays
+        before[folder / "data" / name[:2] / name] = b"new"
     assert (files_in(folder), failures) == (before, [])

@@ -12,12 +12,12 @@ from manager.state.data_locks import way_out, work_of
 from manager.state.view import View
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.apps.data_work import (
-    DEPLOY_WAIT,
     ROLLBACK_RUN,
     BackupRule,
     DataWork,
     Stage,
     rollback_command,
+    wait_text,
 )
 from shoal.model.formats.wording import utc_text
 from shoal.model.requested_backups import KEPT_FOR
@@ -46,8 +46,11 @@ def _is_upgrade(work: DataWork) -> bool:
 def _backup_line(work: DataWork) -> Progress:
     line = partial(Progress, kind="backup", name=f"of {work.app}")
     if work.stage is Stage.BACKUP:
-        limit = f"waits up to {DEPLOY_WAIT.seconds} s" if work.rule is BackupRule.TRY else ""
-        return line(state="Saving", detail=limit)
+        wait = work.longest_wait
+        limit = f"up to {wait_text(wait.total_seconds())}" if wait else ""
+        if work.waits_for:
+            return line(state="Waiting", detail=f"{limit} for {work.waits_for}".strip())
+        return line(state="Saving", detail=limit and f"waits {limit}")
     if work.backup.snapshots:
         detail = f"{work.backup.id}, kept for {KEPT_FOR.days} days"
         return line(state="Saved", detail=detail, done=True)

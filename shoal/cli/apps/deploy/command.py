@@ -47,7 +47,12 @@ from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.report import report, warn
-from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
+from shoal.cli.apps.rollout import (
+    RolloutClient,
+    add_backup_arguments,
+    add_rollout_arguments,
+    add_skip_data_check,
+)
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.build.services import exposed_ports
@@ -75,7 +80,6 @@ _SWITCHES = {
     "--no-deps": "do not deploy the dependencies of the named services",
     "--remove-orphans": "remove services that are no longer in the project",
     "--force-recreate": "replace tasks even if nothing has changed",
-    "--no-backup": "do not back up the app's volumes before an image changes",
     "--no-cache": "build without the cache",
     "--upgrade-data": "stop the app, and convert PostgreSQL's data to its new major version",
     "--pull": "always pull the latest base images",
@@ -148,6 +152,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     for flag, meaning in _SWITCHES.items():
         add(flag, action="store_true", help=meaning)
+    add_backup_arguments(parser, "do not back up the app's volumes before an image changes")
     add_canary_arguments(parser, can_hold=True)
     add_skip_data_check(parser)
     add_rollout_arguments(parser)
@@ -245,6 +250,8 @@ async def _prepared(project: Project, client: Client, options: DeployOptions) ->
     await check_manager_replicates(client, project)
     if options.upgrade_data:
         await require_release(client, "0.5", "--upgrade-data")
+    if options.backup_wait:
+        await require_release(client, "0.7", "--backup-wait")
     if feature := _release_feature(project, options):
         await require_canaries(client, project.name, feature)
     domains = parse_domain_flags(project, options.domain, options.services)

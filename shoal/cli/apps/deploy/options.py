@@ -21,6 +21,7 @@ class DeployOptions(Struct, frozen=True, kw_only=True):
     remove_orphans: bool
     force_recreate: bool
     no_backup: bool
+    backup_wait: int
     no_cache: bool
     pull: bool
     canary: CanaryOptions

@@ -58,6 +58,7 @@ async def deploy_request(
         remove_orphans=options.remove_orphans,
         force_recreate=options.force_recreate,
         no_backup=options.no_backup,
+        backup_wait=options.backup_wait,
         timeout=options.timeout,
         canary=options.canary,
         origin=await asyncio.to_thread(project_origin, project.directory),

@@ -25,9 +25,9 @@ Service names are those in the project, without the app's prefix.
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any
+from typing import Annotated, Any
 
-from msgspec import field
+from msgspec import Meta, field
 
 from shoal.model.api.apps.canaries import CanaryOptions, CanaryStatus
 from shoal.model.api.apps.review_apps import ReviewStatus
@@ -41,6 +41,7 @@ from shoal.model.autoscaling.api import ScalingStatus
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
+_WaitSeconds = Annotated[int, Meta(ge=0, le=10**10)]
 API_VERSION = "v1"
 
 KEEP_ALIVE_SECONDS = 10.0
@@ -75,6 +76,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         no_backup: do not back up the volumes before an image changes.
+        backup_wait: the seconds to wait for that backup; 0 for the label or the default.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
         confirmed: the risky changes that the user has accepted, by ID or message. Any other
@@ -104,6 +106,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     remove_orphans: bool = False
     force_recreate: bool = False
     no_backup: bool = False
+    backup_wait: _WaitSeconds = 0
     timeout: int = 0
     origin: ProjectOrigin | None = None
     confirmed: tuple[str, ...] | None = None
@@ -150,6 +153,7 @@ class UpdateRequest(SwarmJSON, frozen=True, kw_only=True):
 
     services: tuple[str, ...] = ()
     no_backup: bool = False
+    backup_wait: _WaitSeconds = 0
     skip_data_check: bool = False
     timeout: int = 0
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)

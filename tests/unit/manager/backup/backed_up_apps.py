@@ -80,6 +80,9 @@ class Disks:
         self.running: list[str] = []
         self.most_running = 0
         self.seconds = JOB_SECONDS
+        self.seconds_of: dict[str, float] = {}
+        self.errors: dict[str, Exception] = {}
+        self.begun: list[str] = []
         self._count = 0
         self.dump_error = ""
         self.doubts: tuple[str, ...] = ()
@@ -121,11 +124,14 @@ class Disks:
     async def _work(self, volume) -> None:
         assert volume not in self.running
         self.running.append(volume)
+        self.begun.append(volume)
         self.most_running = max(self.most_running, len(self.running))
         try:
-            await asyncio.sleep(self.seconds)
+            await asyncio.sleep(self.seconds_of.get(volume, self.seconds))
         finally:
             self.running.remove(volume)
+        if volume in self.errors:
+            raise self.errors[volume]
         if volume in self.failing:
             raise FailedPrecondition("input/output error")
 

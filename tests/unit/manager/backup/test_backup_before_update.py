@@ -15,7 +15,7 @@ from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.repositories import Retention
 from shoal.model.apps.data_work import BackupRule
 from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.polling import until
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import HOUR
@@ -200,3 +200,67 @@ async def test_edit_of_compose_file_takes_backup(shop):
     text = re.sub(r"image: web:1\S*", "image: web:2", source.text)
     await shop.cluster.roll_out(editor.edit(replace(source, text=text)).intent, 0)
     assert (contents(shop, shop.backups[0]), shop.data) == (["rows", "photos"], "migrated")
+
+
+def waiting(web: str, wait: str) -> dict:
+    project = release(web)
+    project["services"]["files"]["deploy"] = {"labels": {"shoal.backup.wait": wait}}
+    return project
+
+
+@with_shop
+async def test_flag_and_label_set_the_wait_and_the_flag_wins(shop):
+    shop.apps.disks.seconds = 100
+    assert (await shop.cluster.deploy(release("web:2"), backup_wait=300)).succeeded
+    assert (await shop.cluster.deploy(waiting("web:3", "5m"))).succeeded
+    assert (len(shop.backups), "without a backup" in shop.cluster.notices) == (2, False)
+    assert (await shop.cluster.deploy(waiting("web:4", "5m"), backup_wait=20)).succeeded
+    assert "it took more than 20 s" in shop.cluster.notices
+
+
+@with_shop
+async def test_label_ends_the_wait_of_an_update_which_then_changes_nothing(shop):
+    project = waiting("web:1", "90s")
+    assert (await shop.cluster.deploy(project)).succeeded
+    shop.apps.disks.seconds = HOUR
+    verdict = await shop.update(rule=BackupRule.REQUIRED, files=project["services"]["files"])
+    assert "its backup failed: it took more than 90 s. To wait longer" in verdict.summary
+    assert shop.state == ("web:1", "rows")
+
+
+@with_shop
+async def test_deploy_says_at_once_that_the_last_backup_took_longer(shop):
+    shop.apps.disks.seconds = 40
+    await shop.apps.back_up()
+    deploy = shop.cluster.start(shop.cluster.deploy(release("web:2")))
+    await asyncio.sleep(3)
+    assert (
+        "last backup of shop took 80 s, but this deploy waits only 60 s" in shop.cluster.notices
+    )
+    await deploy
+
+
+@with_shop
+async def test_deploy_does_not_blame_a_backup_that_no_leader_began(shop):
+    shop.apps.leader.cancel()
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert "still waiting for the leader to start it" in shop.cluster.notices
+
+
+@with_shop
+async def test_older_manager_refuses_the_flag_and_the_label(shop):
+    older = OWN_CAPABILITIES[1].replace("BACKUP_WAIT", "")
+    await report_abilities(shop.apps.manager, (OWN_CAPABILITIES[0], older))
+    with pytest.raises(FailedPrecondition, match=r"--backup-wait needs Shoal 0\.7"):
+        await shop.cluster.deploy(release("web:2"), backup_wait=300)
+    with pytest.raises(InvalidArgument, match=r"shoal\.backup\.wait, which needs Shoal 0\.7"):
+        await shop.cluster.deploy(waiting("web:2", "5m"))
+
+
+@with_shop
+async def test_awaited_backup_leaves_the_cleanup_to_the_next_scheduled_one(shop):
+    await asyncio.sleep(60)
+    repository = shop.apps.storage.repositories["shop_db"]
+    before = repository.listings
+    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert (len(repository.saved), repository.listings) == (2, before)

@@ -1,0 +1,129 @@
+"""The backups and the restore test that this leader runs, as the input of `admission`."""
+
+from collections.abc import Collection
+
+from msgspec import Struct
+
+from manager.backup.volumes.admission import LONG_SECONDS, Turn, Wait, wait_of
+from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.status import work_of_volume
+from manager.orchestration.controller_runner import Jobs, Reconcile
+from manager.state.data_locks import awaited_work
+from manager.state.view import View
+from shoal.common.clock import monotonic
+from shoal.model.apps.data_work import Stage
+from shoal.model.backups.volume_backups import VolumeBackupRecord
+
+TEST = "restore test"
+"""The key of its job, so that only one runs."""
+
+
+class _Job(Struct, frozen=True, kw_only=True):
+    """`is_for_rollout`: a rollout has waited for it from its start."""
+
+    volume: AppVolume
+    begun: float
+    group: str = ""
+    is_for_rollout: bool = False
+
+
+class RunningJobs:
+    """Starts and cancels these jobs, and remembers the backups that have given way."""
+
+    def __init__(self, view: View, jobs: Jobs) -> None:
+        self._view = view
+        self._jobs = jobs
+        self._started: dict[str, _Job] = {}
+        self._proved_long: set[str] = set()
+        self._cancelled: list[str] = []
+
+    @property
+    def tested(self) -> AppVolume | None:
+        job = self._started.get(TEST)
+        return job.volume if job is not None and TEST in self._jobs.running else None
+
+    @property
+    def backups(self) -> list[Turn]:
+        return [self._turn(key, job) for key, job in self._started.items() if key != TEST]
+
+    def serves_rollout_of(self, app: str) -> bool:
+        return any(
+            job.volume.app == app and job.is_for_rollout and not self._is_cleanup(key)
+            for key, job in self._started.items()
+        )
+
+    def cancel_all_but(self, keys: Collection[str]) -> None:
+        for key in self._jobs.running:
+            if key not in keys:
+                self._jobs.cancel(key)
+        running = set(self._jobs.running)
+        self._started = {key: job for key, job in self._started.items() if key in running}
+        self._proved_long = {
+            key for key in self._proved_long if work_of_volume(self._view, key).is_unfinished
+        }
+
+    def wait_of(self, due: Turn) -> Wait | None:
+        node = self._view.node(due.volume.node_id)
+        memory = node.description.resources.memory_bytes if node and node.description else 0
+        running = [self._turn(key, job) for key, job in self._started.items()]
+        return wait_of(due, running, memory)
+
+    def wait_of_backup(self, volume: AppVolume) -> Wait | None:
+        expected, is_awaited = self._expected(volume), self._is_awaited(volume)
+        return self.wait_of(Turn(volume=volume, expected=expected, is_awaited=is_awaited))
+
+    def cancel(self, turn: Turn) -> None:
+        """End a job that gives way. It stays due."""
+        key = TEST if turn.is_test else turn.volume.key
+        self._jobs.cancel(key)
+        del self._started[key]
+        self._cancelled.append(key)
+        if turn.is_long:
+            self._proved_long.add(key)
+
+    def take_cancelled(self) -> list[str]:
+        """Return the keys of the jobs that have given way since the last call."""
+        cancelled, self._cancelled = self._cancelled, []
+        return cancelled
+
+    def start_backup(self, volume: AppVolume, job: Reconcile, *, group: str) -> None:
+        self._started[volume.key] = _Job(
+            volume=volume,
+            begun=monotonic(),
+            group=group,
+            is_for_rollout=self._is_awaited(volume),
+        )
+        self._jobs.start(volume.key, job)
+
+    def start_test(self, volume: AppVolume, job: Reconcile) -> None:
+        self._started[TEST] = _Job(volume=volume, begun=monotonic())
+        self._jobs.start(TEST, job)
+
+    def _turn(self, key: str, job: _Job) -> Turn:
+        age = monotonic() - job.begun
+        if key == TEST:
+            return Turn(volume=job.volume, age=age, is_test=True)
+        is_cleanup = self._is_cleanup(key)
+        return Turn(
+            volume=job.volume,
+            expected=self._expected(job.volume),
+            age=age,
+            is_awaited=self._is_awaited(job.volume) and not is_cleanup,
+            is_cleanup=is_cleanup,
+            group=job.group,
+        )
+
+    def _expected(self, volume: AppVolume) -> float | None:
+        if volume.key in self._proved_long:
+            return LONG_SECONDS
+        return work_of_volume(self._view, volume.key).seconds
+
+    def _is_awaited(self, volume: AppVolume) -> bool:
+        work = awaited_work(self._view, volume.app)
+        return work is not None and work.stage is Stage.BACKUP
+
+    def _is_cleanup(self, key: str) -> bool:
+        record = self._view.keyed(VolumeBackupRecord, key)
+        if record is None or record.started_at is None or record.ended_at is None:
+            return False
+        return record.started_at < record.ended_at
