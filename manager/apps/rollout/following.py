@@ -116,7 +116,6 @@ class Follower:
         self._watcher = Watcher(self._memory, replace(FOLLOW, timeout=timeout))
         self._slow_output = SlowOutput(self._memory, ask_agent)
         self._overdue: tuple[ServiceFailure, ...] = ()
-        self._named_outage: float | None = None
         self.email = ""
         self.has_work = True
         self.volumes: VolumeRows | None = None
@@ -198,30 +197,35 @@ class Follower:
         return replace(verdict, is_verified=self.email in ("", check.email))
 
     async def _follow(self, send: Send) -> RolloutResult:
-        lines, answered_at = ProgressLines(send), awake_time()
+        lines = ProgressLines(send)
         with self._memory.woken_by(AppRollout, Canary, Service, Task) as changed:
             while True:
                 changed.clear()
-                try:
-                    async with alongside(self._name_outage(answered_at, send)):
-                        await self._operations.barrier.wait()
-                except Unavailable:
-                    if awake_time() > answered_at + STORE_SECONDS:
-                        raise
-                    await send(DeployEvent())
-                else:
-                    if (result := await self._look(lines, send)) is not None:
-                        return result
-                    answered_at = awake_time()
+                await self._await_store(send)
+                if (result := await self._look(lines, send)) is not None:
+                    return result
                 await asyncio.sleep(REST_SECONDS)
                 await wait_for_event(changed, POLL_SECONDS)
 
-    async def _name_outage(self, since: float, send: Send) -> None:
-        """Say once that this manager cannot read the store, if that lasts."""
-        await asyncio.sleep(max(since + QUIET.total_seconds() - awake_time(), 0))
-        if self._named_outage != since:
-            self._named_outage = since
+    async def _await_store(self, send: Send) -> None:
+        """Wait until memory is up to date. Say once if this manager cannot read the store."""
+
+        async def name_outage() -> None:
+            await asyncio.sleep(QUIET.total_seconds())
             await send(DeployEvent(notice=_NO_STORE))
+
+        deadline = awake_time() + STORE_SECONDS
+        async with alongside(name_outage()):
+            while True:
+                try:
+                    await self._operations.barrier.wait()
+                except Unavailable:
+                    if awake_time() > deadline:
+                        raise
+                else:
+                    return
+                await send(DeployEvent())
+                await asyncio.sleep(POLL_SECONDS)
 
     async def _look(self, lines: ProgressLines, send: Send) -> RolloutResult | None:
         """Send what is new; return the result, if there is one."""
