@@ -214,8 +214,7 @@ def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
     run, restored = _last_restore(view, app)
     if run != entry.restore and writes_to(entry, restored):
         entry = without_volumes(entry, restored)
-        check = view.keyed(RestoreCheck, app)
-        if not (entry.data and check and check.run == run and check.is_partial):
+        if not (entry.data and _has_left_data(view, app, entry)):
             return None
     reports = [known.report for known in view.all_keyed(NodeVolumes)]
     names = [volume.name for volume in view.all_keyed(ReplicatedVolume)]
@@ -227,6 +226,15 @@ def _with_data(view: View, app: str, entry: Migration) -> Migration | None:
         for name in entry.data
     )
     return None if is_gone and not _awaits_removed_node(view, entry) else entry
+
+
+def _has_left_data(view: View, app: str, entry: Migration) -> bool:
+    """Whether the last restore is of chosen volumes, or has not replaced one of the entry's."""
+    restore, check = view.keyed(AppRestore, app), view.keyed(RestoreCheck, app)
+    if restore is None:
+        return False
+    is_partial = check is not None and check.run == restore.run and check.is_partial
+    return is_partial or writes_to(entry, [volume.volume for volume in restore.pending])
 
 
 def _awaits_removed_node(view: View, entry: Migration) -> bool:

@@ -304,7 +304,7 @@ async def test_notice_outlives_the_app_and_ends_with_its_volume(shop):
     assert not shop.memory.all_keyed(Migrations)
 
 
-async def restore_app(shop, volume, *, is_done=True, is_partial=False):
+async def restore_app(shop, volume, *, is_done=True, is_partial=False, failed=""):
     names = dict.fromkeys(("repository", "name", "copy", "volume", "snapshot"), volume)
     restored = RestoredVolume(
         **names,
@@ -319,8 +319,8 @@ async def restore_app(shop, volume, *, is_done=True, is_partial=False):
         app=APP,
         from_app=APP,
         run=volume,
-        state=RestoreState.DONE,
-        volumes=(restored,),
+        state=RestoreState.FAILED if failed else RestoreState.DONE,
+        volumes=(restored, *[replace(restored, volume=failed, is_done=False)] * bool(failed)),
     )
     check = RestoreCheck(id=RestoreCheck.id_for(APP), run=volume, is_partial=is_partial)
     await shop.manager.write(put(shop.memory, restore), put(shop.memory, check))
@@ -366,6 +366,18 @@ def test_app_restore_of_chosen_volumes_ends_the_notice_with_the_last_one(is_part
         assert not interrupted(shop)
 
     run()
+
+
+@checked
+async def test_notice_stays_if_a_restore_fails_before_the_other_volume(shop):
+    files = {"image": "files", "volumes": [volume("other")]}
+    await shop.deploy(with_data(web="web", files=files))
+    await begin(shop, with_data(web="migrating", files=files))
+    await stop(shop)
+    await restore_app(shop, "shop_other", failed="shop_data")
+    assert interrupted(shop)
+    await restore_app(shop, "shop_data")
+    assert not interrupted(shop)
 
 
 @checked
