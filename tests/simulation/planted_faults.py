@@ -19,7 +19,7 @@ from manager.orchestration.nodes import constraint_enforcer
 from manager.orchestration.restarts import task_reaper
 from manager.orchestration.scheduler import schedule
 from manager.orchestration.services import replicated_mode, rolling_update
-from manager.orchestration.slots import transitions
+from manager.orchestration.slots import held_tasks, transitions
 from manager.orchestration.slots.transitions import release
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.state.serving import awaits_successor
@@ -179,9 +179,7 @@ def _start(
         Group((Update(msgspec.structs.replace(task, desired_state=TaskState.RUNNING)),))
         for task in held
     )
-    return (
-        Decision(groups=eager) if eager else transitions.start_held_tasks(view, key, now, ids)
-    )
+    return Decision(groups=eager) if eager else held_tasks.start_held_tasks(view, key, now, ids)
 
 
 def reap_what_lives(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -356,5 +354,5 @@ def stop_tasks_of_down_nodes(view: View, key: str, now: datetime, ids: IdSource)
     service = view.service(ServiceID(key))
     lost = [t for t in view.tasks_of_service(ServiceID(key)) if awaits_successor(view, t)]
     if service is None or not lost:
-        return transitions.start_held_tasks(view, key, now, ids)
+        return held_tasks.start_held_tasks(view, key, now, ids)
     return Decision(groups=tuple(Group(transitions.stop([task], "down", now)) for task in lost))

@@ -72,7 +72,7 @@ from manager.orchestration.services import (
     stopped_services,
     uptimes,
 )
-from manager.orchestration.slots import transitions
+from manager.orchestration.slots import held_tasks
 from manager.orchestration.updates import (
     app_rollbacks,
     canary_ends,
@@ -223,7 +223,7 @@ TABLE: tuple[Row, ...] = (
         "start",
         service_rules.held_tasks | lifecycle_rules.migration_turn,
         service_rules.all_services,
-        transitions.start_held_tasks,
+        held_tasks.start_held_tasks,
         UPDATE_MESSAGE,
     ),
     Row(

@@ -12,6 +12,7 @@ room that this one frees; the write wakes the row again.
 
 from collections.abc import Sequence
 from datetime import datetime
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -21,22 +22,15 @@ from manager.orchestration.scheduler.replica_limits import ReplicaCounts
 from manager.orchestration.scheduler.reserved_room import reservation
 from manager.orchestration.scheduler.sidecars import sidecar_slots
 from manager.orchestration.scheduler.swaps import Swap, WaitingSlot, find_swap
-from manager.orchestration.slots.transitions import (
-    Order,
-    can_keep,
-    may_release,
-    release,
-    remove,
-    successor,
-)
+from manager.orchestration.slots.held_tasks import may_release
+from manager.orchestration.slots.transitions import Order, can_keep, release, remove, successor
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.node_fit.filters import Demand, demand_of, ready
-from manager.state.node_fit.nodeinfo import Load
-from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.node_fit.pipeline import filters_once_ready, refusal
 from manager.state.serving import is_deployed_app
 from manager.state.sidecars import is_living
 from manager.state.slot_marks import is_prepared_first
@@ -85,12 +79,13 @@ class _Replacements:
     def wake_at(self) -> datetime | None:
         return min(filter(None, (make.wake_at for make in self._makers.values())), default=None)
 
-    def _is_update(self, old: Task, new: Task) -> bool:
-        if (service := self._view.service(new.service_id)) is None:
-            return False
-        make = TaskMaker(self._view, service, self._now, self._ids)
-        make = self._makers.setdefault(service.id, make)
-        return make.is_outdated(old) and not make.is_outdated(new)
+    def _maker(self, task: Task) -> TaskMaker | None:
+        """Return the one maker of a task's service, which collects the times to wake at."""
+        if (service := self._view.service(task.service_id)) is None:
+            return None
+        if service.id not in self._makers:
+            self._makers[service.id] = TaskMaker(self._view, service, self._now, self._ids)
+        return self._makers[service.id]
 
     # -- stop-first ----
 
@@ -104,11 +99,11 @@ class _Replacements:
         cause = parse_cause(new.status.err)
         if cause.kind is Why.NO_SUITABLE_NODE and not cause.find(*_FULL, Why.MAX_REPLICAS):
             return None
-        if not self._is_update(old, new):
+        if (make := self._maker(new)) is None or not _is_update(make, old, new):
             return None
-        make = self._makers[new.service_id]
-        turns = self._turns.setdefault(new.service_id, Turns(make))
-        if not may_release(make, new, turns):
+        if new.service_id not in self._turns:
+            self._turns[new.service_id] = Turns(make)
+        if not may_release(make, new, self._turns[new.service_id]):
             return None
         if new.status.state is TaskState.PENDING:
             return WaitingSlot(old, new)
@@ -149,16 +144,54 @@ class _Replacements:
         demand = demand_of(new.service_spec, counts.per_node)
         with self._choices.load.without_resources_of(old):
             fits = self._choices.suitable(new, demand, [node])
-        if not (fits and self._is_update(old, new) and can_keep(view, old)):
+        make = self._maker(new) if fits else None
+        if make is None or not (_is_update(make, old, new) and can_keep(view, old)):
             return None
-        make = self._makers[new.service_id]
         if (
             not is_deployed_app(view, app_of(make.service.spec.labels))
             or not starts_first(view, make.service, slot_key_of(new))
-            or _is_room_coming(view, self._choices.load, new, demand)
+            or self._is_room_coming(new, demand)
         ):
             return None
         return _exchanging(make, old, new, node)
+
+    def _is_room_coming(self, task: Task, demand: Demand) -> bool:
+        """Whether a node suits a task once it is back, or once its leaving tasks have ended."""
+        view, load, app = self._view, self._choices.load, app_of(task.service_spec.labels)
+        leaving = {t.id: t for t in (*self._ending, *_giving_way(view, app))}.values()
+        changing, filters = {other.node_id for other in leaving}, filters_once_ready(demand)
+        with load.without_resources_of(*leaving):
+            return any(
+                refusal(demand, node, load, filters) is None
+                for node in view.nodes()
+                if task.node_id in (None, node.id) and not is_absent(view, node)
+                if node.id in changing or ready(demand, node, load) is not None
+            )
+
+    @cached_property
+    def _ending(self) -> list[Task]:
+        """The cluster's tasks that stop, or whose successors have a node."""
+        placed = list(filter(_holds_room, self._view.tasks()))
+        replaced = {task.replaces for task in placed if task.wanted}
+        return [task for task in placed if not task.wanted or task.id in replaced]
+
+
+def _giving_way(view: View, app: str) -> list[Task]:
+    """Return the tasks of the app's canaries that leave their room to the app."""
+    return [
+        task
+        for canary in view.all_keyed(Canary)
+        if canary.app == app and (canary.gives_way or canary.has_ended)
+        for task in filter(_holds_room, view.tasks_of_service(canary.candidate))
+    ]
+
+
+def _holds_room(task: Task) -> bool:
+    return task.status.state >= TaskState.ASSIGNED and not task.ended
+
+
+def _is_update(make: TaskMaker, old: Task, new: Task) -> bool:
+    return make.is_outdated(old) and not make.is_outdated(new)
 
 
 def _without_shared_sidecars(view: View, slots: Sequence[WaitingSlot]) -> list[WaitingSlot]:
@@ -171,33 +204,6 @@ def _without_shared_sidecars(view: View, slots: Sequence[WaitingSlot]) -> list[W
             kept.append(slot)
         seen |= sidecars
     return kept
-
-
-def _is_room_coming(view: View, load: Load, task: Task, demand: Demand) -> bool:
-    """Whether a node suits a task once it is back, or once its leaving tasks have ended.
-
-    These are the tasks that stop, whose successors have a node, or that give way to the app.
-    """
-    app = app_of(task.service_spec.labels)
-    canaries = {
-        canary.candidate
-        for canary in view.all_keyed(Canary)
-        if canary.app == app and (canary.gives_way or canary.has_ended)
-    }
-    placed = [t for t in view.tasks() if t.status.state >= TaskState.ASSIGNED and not t.ended]
-    replaced = {other.replaces for other in placed if other.wanted}
-    leaving = [
-        t for t in placed if not t.wanted or t.id in replaced or t.service_id in canaries
-    ]
-    changing = {other.node_id for other in leaving}
-    filters = [check for check in relevant_filters(demand) if check is not ready]
-    with load.without_resources_of(*leaving):
-        return any(
-            refusal(demand, node, load, filters) is None
-            for node in view.nodes()
-            if task.node_id in (None, node.id) and not is_absent(view, node)
-            if node.id in changing or ready(demand, node, load) is not None
-        )
 
 
 def _exchanging(make: TaskMaker, old: Task, new: Task, node: Node) -> Group:

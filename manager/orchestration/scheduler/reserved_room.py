@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.sidecars import sidecar_slots
 from manager.orchestration.tasks.slots import SlotKey, slot_key_of, stopping
 from manager.state.keyed_changes import delete, edit
-from manager.state.node_fit.filters import demand_of, ready
+from manager.state.node_fit.filters import demand_of
 from manager.state.node_fit.nodeinfo import Load, Usage
-from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.node_fit.pipeline import filters_once_ready, refusal
 from manager.state.sidecars import is_living
 from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View
@@ -102,7 +102,7 @@ class ReservedRoom:
         if any(hold.slots[0] == _slot_id(task) for hold in self._holds):
             return True  # a sidecar of several owners
         demand = demand_of(task.service_spec, {})
-        filters = [check for check in relevant_filters(demand) if check is not ready]
+        filters = filters_once_ready(demand)
         leaving = [other for other in view.tasks_of_node(node.id) if stopping(other)]
         with load.without_resources_of(*leaving, *filter(None, [kept_predecessor(view, task)])):
             if refusal(demand, node, load, filters) is not None:

@@ -2,7 +2,7 @@
 
 Only this module tells a task to stop. The service's mode calls `advance` for each slot that it
 keeps, and `fill` for each that it adds. The updater calls `update_slot` for the slots that it
-has chosen. `start_held_tasks` is a decider of its own, which runs after both.
+has chosen. `held_tasks` runs after both, and decides when to call `release` and `start`.
 
     state        cause or event             what happens
     Empty        its service wants it       a new task, unless the slot is finished
@@ -80,7 +80,7 @@ from manager.orchestration.slots.states import (
     slot_of,
 )
 from manager.orchestration.slots.turns import Turns
-from manager.orchestration.tasks.clock_skew import is_in_future, last_change_of
+from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay, final_desired_state
 from manager.orchestration.tasks.readiness import CRASHES
 from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
@@ -88,15 +88,14 @@ from manager.orchestration.tasks.slots import (
     SlotKey,
     is_finished,
     slot_key_of,
-    stopping,
     unreachable,
     why_it_must_leave,
 )
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
 from manager.state.capabilities import has_capability, managers_have
-from manager.state.lifecycle.job_runs import awaited_run, updates_like_job
-from manager.state.lifecycle.migration_turns import awaited_migration, keeps_old_release
+from manager.state.lifecycle.job_runs import updates_like_job
+from manager.state.lifecycle.migration_turns import keeps_old_release
 from manager.state.lifecycle.restart_policy import (
     ended_by_itself,
     ended_with_owner,
@@ -104,17 +103,14 @@ from manager.state.lifecycle.restart_policy import (
 )
 from manager.state.replicas import may_sleep
 from manager.state.serving import is_deployed_app, is_up
-from manager.state.sidecars import is_blocked, why_owner_is_gone
-from manager.state.slot_marks import is_prepared_first, kept_predecessor, stands_by
+from manager.state.sidecars import why_owner_is_gone
+from manager.state.slot_marks import is_prepared_first, stands_by
 from manager.state.start_failures import is_blamed_on_node, start_error
-from manager.state.stop_times import stop_limit
 from manager.state.view import View, creation_order, has_claimed_anonymous_volume
-from manager.state.writer_handover import former_writer, inherits_data
 from shoal.model.apps.versions import app_of
 from shoal.model.capabilities import Capability
-from shoal.model.changes import NOTHING, Change, Create, Decision, Group, Update
+from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR, moves_start_first, restart_rule
-from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Task
 from shoal.model.services.rebalancing import TaskMoves
 from shoal.model.sidecars import is_sidecar
@@ -343,17 +339,16 @@ def update_slot(
     )
 
 
-def may_release(make: TaskMaker, new: Task, turns: Turns) -> bool:
-    """Whether `new` could start once its old task has stopped. If so, it takes its turn."""
-    if awaited_migration(make.view, new) is not None:
-        return False
-    return make.has_passed(end_of_delay(new, make.now)) and turns.admit(new)
-
-
 def release(make: TaskMaker, old: Task, new: Task) -> tuple[Change, ...]:
     """Stop the task that was kept while `new` was prepared. `new` starts after its end."""
     released = Update(replace(new, start_after=make.now, updated_at=make.now))
     return *_stop_with_reason(make, [old], _UPDATED), released
+
+
+def start(make: TaskMaker, held: Task) -> Update:
+    """Let a held task run."""
+    state = final_desired_state(held.job_iteration is not None)
+    return Update(replace(held, desired_state=state, updated_at=make.now))
 
 
 def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
@@ -526,6 +521,15 @@ def _awaits_turn_to_leave(make: TaskMaker, task: Task, turns: Turns) -> bool:
     return not turns.take(task)
 
 
+def drain_stops(make: TaskMaker, old: Task) -> bool:
+    """Whether a drain stops the task although its successor has no node.
+
+    A sidecar stays for as long as its owner does.
+    """
+    is_drained = _is_on_drained_node(make.view, old) and not is_sidecar(old.service_spec)
+    return is_drained and _order(make, old, Cause.DRAIN) is Order.STOP_FIRST
+
+
 def _cause_of_move(view: View, task: Task) -> Cause:
     if unreachable(view, task):
         return Cause.OTHER_MOVE
@@ -575,103 +579,6 @@ def _has_reported(make: TaskMaker, task: Task) -> bool:
         return True
     since = node.session.since
     return make.has_passed(since + REPORT_TIME + make.view.stalled_since(since))
-
-
-# -- held tasks ----
-
-
-def start_held_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Take the next step of each of a service's tasks whose desired state is READY."""
-    service = view.service(ServiceID(key))
-    if service is None:
-        return NOTHING
-    make, tasks = TaskMaker(view, service, now, ids), view.tasks_of_service(service.id)
-    turns = Turns(make)
-    steps = (_held_step(make, t, turns) for t in tasks if t.desired_state is TaskState.READY)
-    groups = tuple(filter(None, steps))
-    return Decision(groups=groups, wake_at=make.wake_at)
-
-
-def _held_step(make: TaskMaker, task: Task, turns: Turns) -> Group | None:
-    """Release the task's predecessor, or else start the task, unless something is awaited.
-
-    A task that has already failed awaits only its delay. Its "start" lets `_restart` see it.
-    """
-    view = make.view
-    if not task.ended:
-        if awaited_migration(view, task) or awaited_run(view, task):
-            return None
-        if (old := kept_predecessor(view, task)) is not None:
-            return _release_if_due(make, old, task, turns)
-        if _awaits_writer(view, task):
-            return None
-    is_due = make.has_passed(_earliest_start(make, task))
-    if not is_due or _awaits_turn_to_overlap(make, task, turns):
-        return None
-    state = final_desired_state(task.job_iteration is not None)
-    started = Update(replace(task, desired_state=state, updated_at=make.now))
-    return Group((started,), "its time to start has come")
-
-
-def _release_if_due(make: TaskMaker, old: Task, new: Task, turns: Turns) -> Group | None:
-    is_due = _is_prepared(make, old, new) or (is_blocked(new) and _drain_stops(make, old))
-    if not (is_due and may_release(make, new, turns)):
-        return None
-    return Group(
-        release(make, old, new),
-        reason="its successor is prepared, or its node is drained",
-        unchanged_objects=(make.service.id,),
-        unchanged_statuses=(new.id,),
-    )
-
-
-def _is_prepared(make: TaskMaker, old: Task, new: Task) -> bool:
-    """The scheduler decides about a task that gets no node while the old one runs."""
-    if new.status.state < TaskState.READY or why_it_must_leave(make.view, new) is not None:
-        return False
-    return (make.is_outdated(old) or bool(old.moves)) and not make.is_outdated(new)
-
-
-def _drain_stops(make: TaskMaker, old: Task) -> bool:
-    """Whether a drain stops the task although its successor has no node.
-
-    A sidecar stays for as long as its owner does.
-    """
-    is_drained = _is_on_drained_node(make.view, old) and not is_sidecar(old.service_spec)
-    return is_drained and _order(make, old, Cause.DRAIN) is Order.STOP_FIRST
-
-
-def _awaits_turn_to_overlap(make: TaskMaker, task: Task, turns: Turns) -> bool:
-    """Whether the start-first successor of an app's outdated task lacks a node or its turn."""
-    old = make.view.task(task.replaces) if task.replaces is not None else None
-    if task.ended or old is None or not (old.wanted and is_running(make.view, old)):
-        return False
-    if not (make.is_outdated(old) and turns.apply):
-        return False
-    return task.status.state < TaskState.ASSIGNED or not turns.take(task)
-
-
-def _awaits_writer(view: View, task: Task) -> bool:
-    """Whether a task that this one replaces may still write to its data. That has no limit."""
-    node = _node_of(view, task)
-    if node is None or task.status.state < TaskState.ASSIGNED:
-        return False  # the scheduler waits
-    before = view.task(task.replaces) if task.replaces is not None else None
-    if before is not None and stopping(before) and inherits_data(view, task, before):
-        return True
-    return former_writer(view, task, node) is not None
-
-
-def _earliest_start(make: TaskMaker, task: Task) -> datetime:
-    """Return when the restart delay and the old task's stop grace period are both over."""
-    view, earliest = make.view, end_of_delay(task, make.now)
-    before = view.task(task.replaces) if task.replaces is not None else None
-    if before is None or not stopping(before) or unreachable(view, before):
-        return earliest
-    since = task.created_at
-    if is_prepared_first(task):  # the old task was stopped later
-        since = max(since, task.start_after or since, last_change_of(before, make.now))
-    return max(earliest, since + stop_limit(view, before.service_spec))
 
 
 def _node_of(view: View, task: Task) -> Node | None:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from manager.state.node_fit import filters
 from manager.state.node_fit.nodeinfo import Load
-from manager.state.node_fit.pipeline import refusal, relevant_filters
+from manager.state.node_fit.pipeline import filters_once_ready, refusal
 from manager.state.serving import gets_requests, is_down, is_on_down_node
 from manager.state.view import View, creation_order, is_shutting_down
 from shoal.model.apps.members.label import has_member_replicas
@@ -161,7 +161,7 @@ class _Room:
         self._view = view
         self._tasks_per_node = Counter[NodeID]()
         self._demand = filters.demand_of(spec, self._tasks_per_node)
-        self._filters = [f for f in relevant_filters(self._demand) if f is not filters.ready]
+        self._filters = filters_once_ready(self._demand)
         self._found: dict[str, list[Node]] = {}
         self.load = Load(view)
 

@@ -40,6 +40,11 @@ def relevant_filters(demand: Demand) -> tuple[Filter, ...]:
     return tuple(node_filter for node_filter in NODE_FILTERS if asked[node_filter])
 
 
+def filters_once_ready(demand: Demand) -> tuple[Filter, ...]:
+    """Return the filters that tell whether a node suits the tasks once it takes tasks again."""
+    return tuple(check for check in relevant_filters(demand) if check is not ready)
+
+
 def refusal(
     demand: Demand, node: Node, load: Load, filters: Sequence[Filter]
 ) -> StoredCause | None:

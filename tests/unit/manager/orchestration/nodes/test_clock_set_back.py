@@ -1,7 +1,7 @@
 """Delays that started while the clock was a day ahead do not last a day."""
 
 from manager.orchestration.nodes import node_health
-from manager.orchestration.slots.transitions import start_held_tasks
+from manager.orchestration.slots.held_tasks import start_held_tasks
 from shoal.model.states import NodeState, TaskState
 from tests.builders import Ids, at, make_node, make_service, make_task, settle, tables
 from tests.unit.manager.orchestration.rollouts import Rollout, config

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.slots import transitions
+from manager.orchestration.slots import held_tasks, transitions
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
 from shoal.model.changes import NOTHING, Decision
@@ -393,7 +393,7 @@ def test_rolled_back_version_does_not_affect_restarts() -> None:
 
 
 def start(*objects: Task | Node | Service, now: float = 10) -> Decision:
-    return transitions.start_held_tasks(
+    return held_tasks.start_held_tasks(
         tables(make_service(), *objects), ServiceID("s1"), at(now), Ids()
     )
 
