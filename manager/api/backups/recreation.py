@@ -22,6 +22,7 @@ from manager.backup.volume_restore.restore_plan import check_request
 from manager.backup.volume_restore.restore_requests import restore_status, start_restore
 from manager.backup.volumes.selection import check_app_name
 from manager.images.transfer import ImageTransfer
+from manager.state.lifecycle.restores import running_restore
 from manager.store.draft import Draft
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
@@ -111,7 +112,7 @@ class RecreationHandlers:
         self._record()
         app = request.app
         check_app_name(app)
-        if (running := self._memory.keyed(AppRestore, app)) and not running.has_ended:
+        if (running := running_restore(self._memory, app)) is not None:
             return call.json(LostDataRestore(restore=restore_status(running)))
         if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
             return relayed

@@ -17,6 +17,7 @@ from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.kept_networks import is_kept_in_vain
 from manager.state.keyed_changes import delete
+from manager.state.lifecycle.restores import running_restore
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time
@@ -26,7 +27,6 @@ from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError, Conflict
 from shoal.model.formats.wording import first_names
@@ -174,8 +174,8 @@ class Stop:
     def _keeping_stopped(self, service: Service) -> tuple[Change, ...]:
         """Take over the stop of a restore, which would start the service in its turn."""
         view, name = self._memory, service.spec.name
-        restore, check = view.keyed(AppRestore, self._app), view.keyed(RestoreCheck, self._app)
-        if restore is None or restore.has_ended or check is None or name not in check.held_back:
+        restore, check = running_restore(view, self._app), view.keyed(RestoreCheck, self._app)
+        if restore is None or check is None or name not in check.held_back:
             return ()
         others = tuple(other for other in check.held_back if other != name)
         return (Update(replace(check, held_back=others)),)

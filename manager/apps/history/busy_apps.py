@@ -3,8 +3,8 @@
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.lifecycle.begun_migrations import has_slow_start
+from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_stopped
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.rollouts import AppRollout
 
 
@@ -22,7 +22,7 @@ def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:
                 f" `shoal abort {app}` first"
             )
         return f"{version} is still being deployed: try again when that has ended"
-    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+    if is_being_restored(view, app):
         return f"{app} is being restored: try again when that has ended"
     return ""
 

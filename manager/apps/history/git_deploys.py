@@ -2,9 +2,9 @@
 
 from manager.apps.history.versions import followed_version, running_rollout
 from manager.state.data_locks import awaited_work
+from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
@@ -43,7 +43,7 @@ def obstacle(view: View, branch: GitBranch) -> str:
     app, rollout = branch.app, running_rollout(view, branch.app)
     if is_removed(view, branch):
         return f"{app} was removed: `{branch.command('sync')}` deploys it again"
-    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+    if is_being_restored(view, app):
         return f"{app} is being restored, and gets the commit afterwards"
     if (work := awaited_work(view, app)) is not None and work.job:
         return f"the data of {app} is being replaced, and it gets the commit afterwards"

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.volume_claims import is_abandoned
+from manager.state.lifecycle.restores import is_being_restored
 from manager.state.lifecycle.service_data import has_data
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.first_starts import FirstStarts
@@ -77,8 +78,8 @@ def _is_new(view: View, service: Service, storage: Storage) -> bool:
     name = storage.source
     if storage.type != "volume" or is_named_by_node(name) or _has_driver(service.spec, name):
         return False
-    restore = view.keyed(AppRestore, app_of(service.spec.labels))
-    if view.keyed(ReplicatedVolume, name) is not None or (restore and not restore.has_ended):
+    app = app_of(service.spec.labels)
+    if view.keyed(ReplicatedVolume, name) is not None or is_being_restored(view, app):
         return False
     if _awaits_removed_node(view, service.spec, name):
         return False  # only a restore or the node's return lets it start

@@ -23,7 +23,6 @@ from manager.backup.definitions.definition import (
 )
 from manager.backup.definitions.status import (
     covered_apps,
-    is_being_restored,
     next_read_at,
     record_of,
     valid_since,
@@ -37,6 +36,7 @@ from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
 from manager.backup.volumes.storages import read_saved
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import is_being_restored
 from manager.store.encryption import Sealer
 from shoal.common.backup.restic import Snapshot
 from shoal.model.backups.app_definitions import DefinitionBackup

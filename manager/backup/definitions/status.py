@@ -10,10 +10,10 @@ from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import deployed_apps
 from manager.backup.volumes.status import Schedule, records_of_app, schedule_of
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
 from shoal.model.backups.app_definitions import DefinitionBackup
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
 
 
@@ -26,11 +26,6 @@ def covered_apps(view: View) -> list[str]:
         for app in deployed_apps(view)
         if schedule.covers(app) and view.services_of_app(app) and not is_review_app(view, app)
     ]
-
-
-def is_being_restored(view: View, app: str) -> bool:
-    restore = view.keyed(AppRestore, app)
-    return restore is not None and not restore.has_ended
 
 
 def record_of(view: View, app: str) -> DefinitionBackup:

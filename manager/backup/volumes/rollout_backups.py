@@ -17,9 +17,10 @@ from manager.backup.volumes.status import (
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import running_restore
 from manager.state.view import View
 from shoal.model.apps.data_work import BackupRule, DataWork, KeptSnapshot, Stage
-from shoal.model.backups.volume_backups import AppRestore, BackupOrder, VolumeBackupRecord
+from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord
 from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update
 
@@ -51,7 +52,7 @@ def _obstacle(view: View, app: str) -> str:
         )
     if paused_place(view) is not None:
         return PAUSED
-    if (restore := view.keyed(AppRestore, app)) is not None and not restore.has_ended:
+    if (restore := running_restore(view, app)) is not None:
         return f"a restore of app {app} is {restore.state}"
     lost = (volume for volume in volumes if is_lost(view.node(volume.node_id)))
     return next((f"node {v.hostname}, which has volume {v.name}, is down" for v in lost), "")

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.slots.transitions import stop
+from manager.state.lifecycle.restores import running_restore
 from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
@@ -61,8 +61,8 @@ def _why_empty(
     view: View, task: Task, node: NodeID, record: UnfinishedRestore
 ) -> StoredCause | None:
     """A node that lacks the volume would create an empty one, so the task waits there too."""
-    restore = view.keyed(AppRestore, record.app)
-    coming = {v.volume for v in restore.pending} if restore and not restore.has_ended else ()
+    restore = running_restore(view, record.app)
+    coming = {v.volume for v in restore.pending} if restore else ()
     for empty in record.empty:
         is_empty_here = node == empty.node_id or report_of(view, node).lacks(empty.volume)
         if not is_empty_here or empty.volume not in mounted_volumes(view, task, node):

@@ -18,7 +18,7 @@ from manager.orchestration.services.stopped_services import stop_slots
 from manager.orchestration.tasks.clock_skew import is_before_correction
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import awaits_reboot
-from manager.state.lifecycle.job_runs import is_being_restored
+from manager.state.lifecycle.restores import has_services_stopped_by_restore
 from manager.state.pauses import CRON_JOBS
 from manager.state.serving import is_on_down_node
 from manager.state.view import View, is_stopped
@@ -181,7 +181,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if due > now:
         written = _write_message(service, f"runs next at {due:%Y-%m-%d %H:%M:%S} UTC", now)
         return Decision(groups=written.groups, wake_at=due)
-    if is_being_restored(view, app_of(service.spec.labels)):
+    if has_services_stopped_by_restore(view, app_of(service.spec.labels)):
         return NOTHING
     before = service.job_status or JobStatus()
     begun = JobStatus(iteration=before.iteration + 1, last_execution=now)

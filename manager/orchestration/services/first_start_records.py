@@ -26,13 +26,13 @@ from manager.state.lifecycle.begun_migrations import (
     new_migrations,
     without_volumes,
 )
+from manager.state.lifecycle.restores import is_being_restored
 from manager.state.lifecycle.service_data import has_data, is_data_gone
 from manager.state.lifecycle.waiting_replicas import is_absent
 from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration, Migrations
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Decision, Group
 from shoal.model.defaults import image_content, is_global, job_schedule, update_rule
@@ -149,11 +149,9 @@ def _has_other_data(view: View, app: str) -> bool:
 
     Such data may need an import or a recovery, or be older than the release and get migrated.
     """
-    restore = view.keyed(AppRestore, app)
-    is_restored = restore is not None and not restore.has_ended
     return (
         (
-            is_restored
+            is_being_restored(view, app)
             or any(_lacks_volume(view, service) for service in view.services_of_app(app))
         )
         and is_deployed_app(view, app)

@@ -12,15 +12,14 @@ from manager.state.lifecycle.dependencies import all_dependencies, stored_depend
 from manager.state.lifecycle.expected_ports import is_ready_at_start
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
+from manager.state.lifecycle.restores import is_stopped_by_restore
 from manager.state.lifecycle.service_calls import needs
-from manager.state.lifecycle.service_data import has_data, mounts_volume
+from manager.state.lifecycle.service_data import has_data
 from manager.state.serving import is_deployed_app, is_wanted_and_running
 from manager.state.start_failures import start_error
 from manager.state.view import View, adopted_volumes
-from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.listening_ports import LISTEN_SECONDS
 from shoal.model.apps.versions import app_of
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
@@ -80,20 +79,33 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
     """
     if is_job(dependency.spec):
         return False
-    tasks, status = view.tasks_of_service(dependency.id), dependency.update_status
-    is_updating = status is not None and status.state in _IN_PROGRESS
+    tasks = view.tasks_of_service(dependency.id)
     first = min(filter(is_wanted_and_running, tasks), key=lambda t: t.reported_at, default=None)
-    if first is None:
-        starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
-        is_held = _is_stopped_by_restore(view, dependency)
-        return is_updating or is_held or any(task.replaces is None for task in starting)
-    starts_first = update_rule(dependency.spec).order is UpdateOrder.START_FIRST
-    has_overlapped = starts_first and first.replaces and not adopted_volumes(view, dependency)
-    if _listens_by(view, dependency, first) <= at or has_overlapped:
+    if first is not None:
+        is_late = at < _listens_by(view, dependency, first)
+        return is_late and _ends_planned_gap(view, dependency, first)
+    starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
+    return (
+        _is_updating(dependency)
+        or is_stopped_by_restore(view, dependency)
+        or any(_ends_planned_gap(view, dependency, task) for task in starting)
+    )
+
+
+def _ends_planned_gap(view: View, service: Service, task: Task) -> bool:
+    """Whether the task is its slot's first one, or follows a stop for an update or a move."""
+    if task.replaces is None:
+        return True
+    starts_first = update_rule(service.spec).order is UpdateOrder.START_FIRST
+    if starts_first and not adopted_volumes(view, service):
         return False
-    updated_at = status.completed_at if status is not None else None
-    is_of_update = is_updating or (updated_at is not None and first.created_at <= updated_at)
-    return is_of_update or first.replaces is None or _follows_move(view, first)
+    updated_at = service.update_status.completed_at if service.update_status else None
+    is_of_update = updated_at is not None and task.created_at <= updated_at
+    return _is_updating(service) or is_of_update or _follows_move(view, task)
+
+
+def _is_updating(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.state in _IN_PROGRESS
 
 
 def _follows_move(view: View, task: Task) -> bool:
@@ -101,13 +113,6 @@ def _follows_move(view: View, task: Task) -> bool:
     before = view.task(task.replaces) if task.replaces is not None else None
     is_equal = before is not None and before.spec_version == task.spec_version
     return before is not None and is_equal and not ended_by_itself(before)
-
-
-def _is_stopped_by_restore(view: View, service: Service) -> bool:
-    restore = view.keyed(AppRestore, app_of(service.spec.labels))
-    if restore is None or restore.state != RestoreState.RUNNING or not restore.has_stopped:
-        return False
-    return any(mounts_volume(view, service, volume.volume) for volume in restore.pending)
 
 
 def _listens_by(view: View, service: Service, running: Task) -> datetime:

@@ -6,15 +6,12 @@ even on a node that is down: containers outlive Shoal's daemons.
 """
 
 from manager.state.lifecycle.restart_policy import may_restart
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.lifecycle.roles import Kind, has_sign_of_probable_job, role
 from manager.state.lifecycle.unattended_tasks import app_has_replicated_volume, is_unattended
 from manager.state.serving import is_deployed_app, is_down
 from manager.state.view import View
-from shoal.model.api.volume_backups import RestoreState
-from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import (
     Mode,
     has_default_update_config,
@@ -26,7 +23,6 @@ from shoal.model.defaults import (
 from shoal.model.objects import Node, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
-from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 
 def is_run(view: View, task: Task) -> bool:
@@ -79,21 +75,6 @@ def has_done_its_work(view: View, task: Task) -> bool:
     return updates_like_job(view, service) and not may_restart(view, task, ())
 
 
-def is_being_restored(view: View, app: str) -> bool:
-    """Whether a restore has stopped services of the app, so that its cron jobs must wait."""
-    restore = view.keyed(AppRestore, app)
-    if restore is not None and restore.has_stopped and restore.state == RestoreState.RUNNING:
-        return True
-    held = [v for hold in view.all_keyed(VolumeHold) if not hold.source for v in hold.volumes]
-    is_restoring_file = app and held and (restore is None or restore.has_ended)
-    return any(
-        may_be_same(volume, mount.source)
-        for service in (view.services_of_app(app) if is_restoring_file else ())
-        for mount in volume_mounts(service.spec)
-        for volume in held
-    )
-
-
 def _does_same_work(other: Task, task: Task) -> bool:
     """The slots of one run work side by side, and a global job has its own run on each node."""
     if not task.slot:
@@ -139,7 +120,8 @@ def _may_be_job(view: View, task: Task) -> bool:
 def _runs_alone(view: View, service: Service) -> bool:
     """Whether the service is a probable job with one replica."""
     is_single = mode_of(service.spec) is Mode.REPLICATED and replicas_of(service.spec) == 1
-    return is_single and role(view, service).kind is Kind.PROBABLE_JOB
+    is_candidate = is_single and has_sign_of_probable_job(service.spec)
+    return is_candidate and role(view, service).kind is Kind.PROBABLE_JOB
 
 
 def _is_of_app(view: View, spec: ServiceSpec) -> bool:

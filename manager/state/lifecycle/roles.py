@@ -112,6 +112,11 @@ def role(view: View, service: Service) -> Role:
     return Role(SIGNS[reason].kind, reason, _has_job_name(service.spec))
 
 
+def has_sign_of_probable_job(spec: ServiceSpec) -> bool:
+    """Whether the spec alone leaves that role possible. Unlike `role`, it scans no app."""
+    return _has_job_name(spec) or _may_be_lone_run(spec)
+
+
 def _has_job_name(spec: ServiceSpec) -> bool:
     """A word for seeding is not enough alone, because `cassandra-seed` is a database."""
     return _is_named(spec, _SETUP) or (_never_restarts(spec) and _is_named(spec, _SEED))
@@ -125,11 +130,14 @@ def _never_restarts(spec: ServiceSpec) -> bool:
     return restart_rule(spec).condition is RestartCondition.NONE
 
 
+def _may_be_lone_run(spec: ServiceSpec) -> bool:
+    runs_once = _never_restarts(spec) or _is_named(spec, _SEED)
+    return runs_once and not (has_health_check(spec) or volume_mounts(spec))
+
+
 def _is_lone_run(view: View, service: Service) -> bool:
     spec = service.spec
-    if not (_never_restarts(spec) or _is_named(spec, _SEED)):
-        return False
-    if has_health_check(spec) or volume_mounts(spec) or adopted_volumes(view, service):
+    if not _may_be_lone_run(spec) or adopted_volumes(view, service):
         return False
     used = used_services(view, app_of(spec.labels))  # last, because it reads the whole app
     return not any(spec.name in names for names in used.values())

@@ -6,11 +6,11 @@ from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, U
 from manager.apps.plan.databases import wording
 from manager.apps.plan.databases.findings import Effect, Findings, Transition
 from manager.apps.plan.planner import DeployPlan
+from manager.state.lifecycle.restores import is_being_restored, running_restore
 from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import CHECK_DATA, is_on
 
@@ -36,7 +36,7 @@ def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> De
         node = view.node(mismatch.node_id)
         text = wording.problem(mismatch, node.hostname if node else mismatch.node_id)
         risk = service_risk(RiskKind.DATABASE_VERSION, specs[mismatch.service], text)
-        if is_swapped or risk.service in overridden or _is_restoring(view, intent.app.name):
+        if is_swapped or risk.service in overridden or is_being_restored(view, intent.app.name):
             risks.append(risk)
             continue
         advice = wording.advice(mismatch, intent.app.name, is_rollback=is_rollback)
@@ -70,15 +70,10 @@ def _is_risky(transition: Transition, intent: Intent) -> bool:
     return transition.effect is Effect.RISK
 
 
-def _is_restoring(view: View, app: str) -> bool:
-    restore = view.keyed(AppRestore, app)
-    return restore is not None and not restore.has_ended
-
-
 def _awaited_volumes(view: View, app: str) -> set[str]:
     """Return the volumes that a restore will fill. Its dump may need the other version."""
-    restore, record = view.keyed(AppRestore, app), view.keyed(UnfinishedRestore, app)
-    pending = restore.pending if restore and not restore.has_ended else ()
+    restore, record = running_restore(view, app), view.keyed(UnfinishedRestore, app)
+    pending = restore.pending if restore else ()
     empty = record.empty if record else ()
     return {volume.volume for volume in pending} | {volume.volume for volume in empty}
 

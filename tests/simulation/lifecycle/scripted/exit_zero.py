@@ -211,3 +211,15 @@ async def deploy_is_repeated_while_its_first_try_is_rolled_back(owner: Owner) ->
     await owner.sees(lambda: owner.story.commands[-1].says("Rolling back"))
     await owner.activate("n2")
     assert (await owner.deploy(file)).exit_code == 0
+
+
+@history(nodes=2)
+async def client_is_updated_while_its_returned_database_starts(owner: Owner) -> None:
+    database = replace(DATABASE, start=14, node="n2")
+    client = {"api": replace(API, has_check=False, is_impatient=True, start=0, node="n1")}
+    await owner.deploy(file := with_backend(client, "api", "db", database))
+    await asyncio.sleep(40)
+    await owner.drain("n2")
+    await owner.activate("n2")
+    file = released(file, "api", depends_on={"db": STARTED})
+    assert (await owner.deploy(file)).exit_code == 0

@@ -1,0 +1,44 @@
+"""Answers "is this app being restored?". Pure."""
+
+from manager.state.lifecycle.service_data import mounts_volume
+from manager.state.view import View
+from shoal.model.api.volume_backups import RestoreState
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.versions import app_of
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.objects import Service
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+
+
+def running_restore(view: View, app: str) -> AppRestore | None:
+    """Return the app's restore unless it has ended. It may be waiting for a deploy."""
+    restore = view.keyed(AppRestore, app)
+    return restore if restore is not None and not restore.has_ended else None
+
+
+def is_being_restored(view: View, app: str) -> bool:
+    return running_restore(view, app) is not None
+
+
+def is_stopped_by_restore(view: View, service: Service) -> bool:
+    """Whether a restore has stopped the service, and has yet to replace its data."""
+    restore = running_restore(view, app_of(service.spec.labels))
+    pending = restore.pending if restore is not None and _keeps_stopped(restore) else ()
+    return any(mounts_volume(view, service, volume.volume) for volume in pending)
+
+
+def has_services_stopped_by_restore(view: View, app: str) -> bool:
+    """Whether a restore of the app, or of one of its volumes from a file, has stopped any."""
+    if (restore := running_restore(view, app)) is not None:
+        return _keeps_stopped(restore)
+    held = [v for hold in view.all_keyed(VolumeHold) if not hold.source for v in hold.volumes]
+    return any(
+        may_be_same(volume, mount.source)
+        for service in (view.services_of_app(app) if app and held else ())
+        for mount in volume_mounts(service.spec)
+        for volume in held
+    )
+
+
+def _keeps_stopped(restore: AppRestore) -> bool:
+    return restore.has_stopped and restore.state == RestoreState.RUNNING
