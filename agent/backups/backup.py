@@ -38,6 +38,7 @@ from agent.engine.volume_replacement import (
     staging_directory,
     travelling_labels,
 )
+from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import DIE_FIRST
@@ -214,7 +215,7 @@ class VolumeBackup:
         )
         if (own := OWN_FILES.get(dump.format)) is None:  # a user's command stands for all files
             return content, await self._save_dump(dump, content)
-        owned, _ = await asyncio.to_thread(own_entries, self._files, dump.path, own)
+        owned, _ = await in_watched_thread(own_entries, self._files, dump.path, own)
         content = replace(content, is_standby=not STANDBY_FILES.isdisjoint(owned))
         began = time.time_ns() - _FILE_CLOCK_LAG_NS
         parts = [await self._save_other_files(dump, users, {})]
@@ -228,7 +229,7 @@ class VolumeBackup:
             )
         saved = await self._save_dump(dump, content)
         have_changed = partial(other_files.have_changed, self._files, dump.path, own, began)
-        if parts[0] is not None and await asyncio.to_thread(have_changed):
+        if parts[0] is not None and await in_watched_thread(have_changed):
             tags, at = {AFTER_DUMP: saved.snapshot_id}, datetime.fromtimestamp(began / 1e9, UTC)
             parts.append(await self._save_other_files(dump, users, tags, at))
         others = [part for part in parts if part is not None]
@@ -247,13 +248,13 @@ class VolumeBackup:
         at: datetime | None = None,
     ) -> Summary | None:
         find = partial(other_files.excluded, directory=dump.path, own=OWN_FILES[dump.format])
-        if (excluded := await asyncio.to_thread(find, self._files)) is None:
+        if (excluded := await in_watched_thread(find, self._files)) is None:
             return None
         tags = {PART: OTHER_FILES, **tags}
         if not self._has_snapshots:
             return await self._save_live_files(users, lambda: tags, excluded, at)
         async with files_to_read(self._engine, self._volume.name) as files:
-            excluded = await asyncio.to_thread(find, files) or []
+            excluded = await in_watched_thread(find, files) or []
             return await snapshots.save_files(
                 self._restic, files, tags, excluded=excluded, at=at
             )
@@ -268,7 +269,7 @@ class VolumeBackup:
             env |= database.script_env(launch_of(container))
         title = f"the dump of service {dump.source.service}"
         script = Script(self._engine.execs, container, title, DIE_FIRST + text, env)
-        async with aclosing(self._output(script, container, settings.silent_seconds)) as output:
+        async with aclosing(self._output(script, container, settings.timeout)) as output:
             name, tags = dump.format.file_name, self._tags(content)
             # The dump holds locks in the database until restic has read it.
             saved = await snapshots.save_dump(self._restic.urgent(), name, output, tags)
@@ -277,7 +278,7 @@ class VolumeBackup:
         return saved
 
     async def _output(
-        self, script: Script, container: Container, silent_seconds: float
+        self, script: Script, container: Container, silent_seconds: float | None
     ) -> AsyncGenerator[bytes, None]:
         try:
             async with (
@@ -325,7 +326,7 @@ class VolumeBackup:
             self._report("saving the files of a snapshot")
             async with files_to_read(self._engine, self._volume.name) as files:
                 return await snapshots.save_files(self._restic, files, self._tags(content))
-        directories = await asyncio.to_thread(data_directories, self._files)
+        directories = await in_watched_thread(data_directories, self._files)
         began = time.time_ns()
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
@@ -340,7 +341,7 @@ class VolumeBackup:
     async def _doubt_written(self, stopped: Iterable[DataDirectory], since_ns: int) -> None:
         """Notice a server that no process shows, as in a sandboxed runtime or on the host."""
         for found in stopped:
-            if await asyncio.to_thread(was_written, self._files, found, since_ns):
+            if await in_watched_thread(was_written, self._files, found, since_ns):
                 warning = dump_choice.live_copy_warning(found.format)
                 self._doubts.append(f"{warning}: they changed during the backup")
 

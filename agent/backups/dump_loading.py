@@ -25,6 +25,7 @@ from agent.engine.tasks.task_images import ImagePuller
 from agent.images.store import ImageStore
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty
+from shoal.common.aio.copy_watch import counted, in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.error_text import printable
@@ -57,11 +58,11 @@ class _OtherFiles:
         return os.path.lexists(self.inner / name)
 
     async def fetch(self) -> None:
-        await uninterrupted(asyncio.to_thread(other_files.remove, self._directory))
+        await uninterrupted(in_watched_thread(other_files.remove, self._directory))
         self.outer.parent.mkdir(parents=True)
         await snapshots.restore_files(self._restic, self.content.other_files, self.outer.parent)
         await uninterrupted(
-            asyncio.to_thread(
+            in_watched_thread(
                 other_files.take_out, self.outer, self.content.directory, self.own, self.inner
             )
         )
@@ -117,7 +118,7 @@ class DumpLoading:
             if database is None or error.status != database.repairable_status:
                 raise
         self._is_started, self._is_repair, self._set_aside = False, True, []
-        await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
+        await uninterrupted(in_watched_thread(other_files.make_empty, target))
         return (*await attempt(), *notes)
 
     async def _directory_in_use(self, volume: str) -> str | None:
@@ -166,11 +167,11 @@ class DumpLoading:
     ) -> tuple[str, ...]:
         """Add the other files after the load: they may be of another version or layout."""
         self._set_aside.clear()
-        await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
+        await uninterrupted(in_watched_thread(other_files.make_empty, target))
         warnings = await load()
         await saved.fetch()
         await self._put_back(saved, target, lambda _: False)
-        await uninterrupted(asyncio.to_thread(other_files.merge, saved.outer, target))
+        await uninterrupted(in_watched_thread(other_files.merge, saved.outer, target))
         return warnings
 
     def _fits(self, saved: _OtherFiles) -> Callable[[str], bool]:
@@ -191,7 +192,7 @@ class DumpLoading:
             other_files.make_empty(saved.inner)
             return aside
 
-        self._set_aside += await uninterrupted(asyncio.to_thread(move))
+        self._set_aside += await uninterrupted(in_watched_thread(move))
 
     @asynccontextmanager
     async def _started(
@@ -224,7 +225,7 @@ class DumpLoading:
             self._report("loading the dump")
             beginning = await _beginning(dump)
             script = self._script(container, database, beginning, content.image)
-            await script.write(_joined(beginning, dump))
+            await script.write(counted(_joined(beginning, dump)))
         await asyncio.to_thread(self._data_directory, target)
         return tuple(filter(None, (self._bypassed, *script.warnings)))
 

@@ -28,9 +28,9 @@ from agent.engine.volume_replacement import (
 from agent.images.store import ImageStore
 from agent.volumes.postgres_versions import postgres_versions
 from agent.volumes.records import check_volume
+from shoal.common.aio.copy_watch import current_copy, in_watched_thread, part_of, sync_watched
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
-from shoal.common.linux.libc import sync_file_system
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedTask
 from shoal.model.backups.volume_jobs import (
@@ -90,13 +90,13 @@ class VolumeJobs:
                 self._tunnels.restic(job.access) as restic,
             ):
                 warnings = await self._restore(job, restic.urgent(), directory, report)
-            await asyncio.to_thread(sync_file_system, directory)
+            await sync_watched(directory)
             if self._engine.volumes.is_replicated(job.volume):
                 report("copying the files to both nodes")
             files = directory / FILES_DIRECTORY
             versions: dict[str, str] = {}
             try:
-                versions = await asyncio.to_thread(postgres_versions, files, "")
+                versions = await in_watched_thread(postgres_versions, files, "")
             except OSError as error:
                 warnings += (f"the backup of volume {job.volume} was not checked: {error}",)
             present = (await self._engine.dockerenv.users([job.volume])).get(job.volume)
@@ -131,7 +131,7 @@ class VolumeJobs:
                 subject = f"a second copy of volume {switch.volume}"
                 async with guarded(partial(check_room, directory, subject)):
                     compared, warnings = await conversion.run(swap.files), conversion.warnings
-                await asyncio.to_thread(sync_file_system, directory)
+                await sync_watched(directory)
             async with self._offered(partial(swap.run, directory / FILES_DIRECTORY)) as name:
                 yield Staged(id=name, compared=compared, warnings=tuple(warnings))
 
@@ -139,7 +139,7 @@ class VolumeJobs:
         """Return the servers of an upgrade, once nothing is known to be in its way."""
         if job.servers is None:
             raise InvalidArgument("an upgrade needs both servers", field="Servers")
-        await asyncio.to_thread(check_upgradable, files, job.switch.present)
+        await in_watched_thread(check_upgradable, files, job.switch.present)
         for loader in (job.servers.old, job.servers.new):
             await self._postgres(loader).fetch_images(job.switch.volume)
         return job.servers
@@ -151,7 +151,13 @@ class VolumeJobs:
     @asynccontextmanager
     async def _offered(self, replace: Replace) -> AsyncIterator[str]:
         """Yield the name by which `swap` calls `replace` during the block."""
-        self._staged[name := new_hex_id()] = replace
+        copy = current_copy()
+
+        async def replace_for_job() -> None:
+            with part_of(copy):
+                await replace()
+
+        self._staged[name := new_hex_id()] = replace_for_job
         try:
             yield name
         finally:

@@ -33,6 +33,7 @@ from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
+from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import background_cgroup
@@ -130,7 +131,7 @@ class RestoreTest:
             job = replace(job, loader=await self._isolated(job.loader))
         await restore(job, restic, directory, self._report)
         self._started, files = None, directory / FILES_DIRECTORY
-        found = [d for d in await asyncio.to_thread(data_directories, files) if d.has_files]
+        found = [d for d in await in_watched_thread(data_directories, files) if d.has_files]
         if (kind := job.format) and kind in DATABASES and kind not in (d.format for d in found):
             found += filter(None, [await asyncio.to_thread(directory_of, files, kind)])
         self._report("checking the files")

@@ -3,15 +3,17 @@
 import asyncio
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 
 from agent.backups.databases.database import DOUBT, WARNING, Launch
 from agent.engine.container import Container
 from agent.engine.execs import Execs
 from shoal.common.aio.concurrent import first_error
+from shoal.common.aio.copy_watch import current_copy, watching_processes
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 from shoal.model.shoal_labels import DUMP_TIMEOUT
+from shoal.model.volumes.copy_progress import ENDED_SECONDS, STALLED_SECONDS
 
 USERS_COMMAND = """
 for shell in bash sh; do
@@ -89,18 +91,22 @@ class Script:
         self.warnings: tuple[str, ...] = ()
         self.doubts: tuple[str, ...] = ()
 
-    async def read(self, silent_seconds: float) -> AsyncGenerator[bytes, None]:
-        """Yield the output. It ends without an error only if the script has succeeded."""
+    async def read(self, silent_seconds: float | None) -> AsyncGenerator[bytes, None]:
+        """Yield the output. It ends without an error only if the script has succeeded.
+
+        `silent_seconds` is the user's limit for a pause in the output.
+        """
         is_empty = True
         async with self._started() as (process, errors):
             assert process.stdin and process.stdout  # noqa: S101, PT018 - they are pipes
             process.stdin.close()
             try:
                 while True:
-                    async with asyncio.timeout(silent_seconds):
-                        if not (chunk := await process.stdout.read(_CHUNK_BYTES)):
-                            await self._check_exit(process, errors)
-                            break
+                    with _waiting_for(self._container):
+                        async with asyncio.timeout(silent_seconds):
+                            if not (chunk := await self._next_chunk(process.stdout)):
+                                await self._check_exit(process, errors)
+                                break
                     is_empty = False
                     yield chunk
             except TimeoutError as error:
@@ -111,6 +117,20 @@ class Script:
         if is_empty:
             raise FailedPrecondition(f"{self._title} wrote nothing to its standard output")
 
+    async def _next_chunk(self, output: asyncio.StreamReader) -> bytes:
+        """Fail just before the manager would end an idle job, which can then save the files."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STALLED_SECONDS / 4):
+                    return await output.read(_CHUNK_BYTES)
+            if (
+                copy := current_copy()
+            ) and copy.idle_seconds >= ENDED_SECONDS - STALLED_SECONDS:
+                raise FailedPrecondition(
+                    f"{self._title} was stopped, because it and its server were idle for half"
+                    " an hour: look for a lock in the database"
+                )
+
     async def run(self) -> None:
         """Run the script without input; raise unless it succeeds."""
         await self.write(_nothing())
@@ -120,8 +140,9 @@ class Script:
         with first_error():
             async with self._started() as (process, errors), asyncio.TaskGroup() as group:
                 output = group.create_task(_tail(process.stdout), name="script output")
-                is_complete = await _feed(process, data)
-                await self._check_exit(process, errors, await output)
+                is_complete = await _feed(process, data, self._container)
+                with _waiting_for(self._container):
+                    await self._check_exit(process, errors, await output)
         if not is_complete:
             raise FailedPrecondition(f"{self._title} ended before it had read the whole dump")
 
@@ -150,6 +171,11 @@ class Script:
         self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
 
 
+def _waiting_for(container: Container) -> AbstractContextManager[None]:
+    """Count the server's activity as progress, as while it builds an index."""
+    return watching_processes(lambda: (container.state.pid,), is_server=True)
+
+
 async def _nothing() -> AsyncIterator[bytes]:
     chunk: bytes
     for chunk in ():
@@ -161,13 +187,16 @@ def _marked(output: str, mark: str) -> tuple[str, ...]:
     return tuple(printable(line.removeprefix(mark)) for line in lines)
 
 
-async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes]) -> bool:
+async def _feed(
+    process: asyncio.subprocess.Process, data: AsyncIterable[bytes], container: Container
+) -> bool:
     """Return whether the process took all data. If `data` raises, the input does not end."""
     assert process.stdin is not None  # noqa: S101 - it is a pipe
     async for chunk in data:
         try:
             process.stdin.write(chunk)
-            await process.stdin.drain()
+            with _waiting_for(container):
+                await process.stdin.drain()
         except ConnectionError:
             return False
     process.stdin.close()

@@ -44,6 +44,7 @@ from agent.logs.query import LogQuery
 from agent.task_delays import mount_deadline
 from agent.volumes import archives
 from agent.volumes.records import Volume
+from shoal.common.aio.copy_watch import in_watched_thread, unmeasured
 from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
@@ -122,10 +123,12 @@ class TemporaryService:
         staged = self._new_volume()
         try:
             archives.exchange(Path(staged.mountpoint), files)
-            container = await self._start_server(volume, staged)
+            with unmeasured():  # the pull and the start have their own limits
+                container = await self._start_server(volume, staged)
             try:
                 async with guarded(partial(self._check_running, container)):
-                    await self._wait_until_healthy(container)
+                    with unmeasured():
+                        await self._wait_until_healthy(container)
                     yield container
             except (FailedPrecondition, Conflict, NotFound) as error:
                 await self._wait_if_exiting(container)
@@ -140,13 +143,15 @@ class TemporaryService:
                 raise
             self._report(f"stopping the temporary {self._loader.service}")
             seconds = None if self.database is None else _STOP_SECONDS
-            await self._engine.lifecycle.stop(container, seconds)
+            with unmeasured():
+                await self._engine.lifecycle.stop(container, seconds)
             archives.exchange(Path(staged.mountpoint), files)
         finally:
             await uninterrupted(self._clean_up())
 
     async def fetch_images(self, volume: str) -> None:
-        await self._images.fetch(loading_request(self._loader, volume, volume, ()))
+        with unmeasured():
+            await self._images.fetch(loading_request(self._loader, volume, volume, ()))
 
     def _new_volume(self) -> Volume:
         self._volumes.append(self._engine.volumes.ensure(claimed_by=self._id))
@@ -157,7 +162,7 @@ class TemporaryService:
         await remove_loader(self._engine, self._id)
         for volume in self._volumes:
             with suppress(NotFound):  # it went with the container
-                await asyncio.to_thread(self._engine.volumes.remove, volume.name)
+                await in_watched_thread(self._engine.volumes.remove, volume.name)
 
     async def _start_server(self, volume: str, staged: Volume) -> Container:
         """Start the service's command, or only the server if that command starts none."""

@@ -14,8 +14,8 @@ from agent.engine.files.volume_use import check_no_copy
 from agent.volumes import archives, replicated_files, users_file
 from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
+from shoal.common.aio.copy_watch import in_watched_thread, sync_watched, unmeasured
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.linux.libc import sync_file_system
 from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
 from shoal.model.services.dockerenv import users_in, with_users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -78,7 +78,7 @@ async def staging_directory(engine: Engine) -> AsyncIterator[Path]:
     try:
         yield directory
     finally:
-        await uninterrupted(asyncio.to_thread(remove_tree_if_possible, directory))
+        await uninterrupted(in_watched_thread(remove_tree_if_possible, directory))
 
 
 @asynccontextmanager
@@ -99,9 +99,10 @@ async def replacement(
         return
     replicated = engine.replicated
     engine.volumes.check_open(name)
-    size, files = await asyncio.to_thread(measure_files, staged)
-    await replicated.replicator().make_room(name, size, files)
-    await replicated.wait_briefly(name)  # growing may have unmounted it
+    size, files = await in_watched_thread(measure_files, staged)
+    with unmeasured():
+        await replicated.replicator().make_room(name, size, files)
+        await replicated.wait_briefly(name)  # growing may have unmounted it
     with replicated.staging_name() as copy:
         try:
             await replicated.in_file_system(name, replicated_files.stage, copy, staged)
@@ -126,7 +127,7 @@ async def _replace_directory(
         async with engine.seeder.replacing(volume, labels):
             archives.exchange(staged, Path(volume.mountpoint))
             users_file.take_over(Path(volume.mountpoint), users_in(labels))
-            await asyncio.to_thread(sync_file_system, staged)
+            await sync_watched(staged)
     await asyncio.to_thread(engine.volumes.unmark, name)
     engine.events.publish("volume", "create", name, {"driver": "local"})
 

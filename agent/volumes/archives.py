@@ -4,7 +4,6 @@ GNU tar is used, since a database needs more than `docker cp` preserves: sparse 
 the owner and mode of the directory itself. gzip's checksum detects a truncated archive.
 """
 
-import asyncio
 import os
 import re
 import zlib
@@ -15,7 +14,7 @@ from pathlib import Path
 
 from agent.disk import renames
 from shoal.common.aio.child_processes import child_process
-from shoal.common.linux.libc import sync_file_system
+from shoal.common.aio.copy_watch import sync_watched
 from shoal.model.errors import FailedPrecondition
 from shoal.model.services.dockerenv import USERS_KEY, Users, format_users, parse_users
 
@@ -62,7 +61,7 @@ async def unpack(archive: AsyncIterable[bytes], directory: Path) -> Users | None
                 tar.stdin.write(chunk)
                 with suppress(ConnectionError):
                     await tar.stdin.drain()
-    await asyncio.to_thread(sync_file_system, directory)
+    await sync_watched(directory)
     return _users_in(bytes(head))
 
 

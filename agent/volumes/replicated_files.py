@@ -13,14 +13,12 @@ from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.services.dockerenv import Users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
-_COPY_SECONDS = 7 * 24 * 3600.0
-
 
 def stage(mount: Path, name: str, source: Path) -> None:
     """Copy a directory to the temporary directory `name` of the file system, and sync it."""
     (mount / STAGING).mkdir(mode=0o700, exist_ok=True)
     command = ("cp", "--archive", "--no-target-directory", "--", str(source))
-    copied = run_program([*command, str(mount / STAGING / name)], seconds=_COPY_SECONDS)
+    copied = run_program([*command, str(mount / STAGING / name)], seconds=None)
     if copied.status:
         reason = copied.output.partition("\n")[0]
         raise FailedPrecondition(f"the files could not be copied to the volume: {reason}")

@@ -22,7 +22,7 @@ from shoal.model.access.audit import Entry
 from shoal.model.access.records import OF_USER
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
-from shoal.model.api.problems import NO_QUORUM, OF_GIT, Problem, ProblemKind
+from shoal.model.api.problems import NO_QUORUM, OF_GIT, STALLED_COPY, Problem, ProblemKind
 from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
@@ -67,7 +67,7 @@ def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem
             )
         elif (
             services
-            or _is_of_own_source(problem.id)
+            or _is_of_own_app(problem.id)
             or problem.id in ids
             or problem.kind is ProblemKind.QUORUM_LOST
             or problem.id == NO_QUORUM
@@ -76,9 +76,9 @@ def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem
     return tuple(kept)
 
 
-def _is_of_own_source(cause: str) -> bool:
-    """An app whose first deploy from git has failed has no service."""
-    return cause.startswith(OF_GIT) and cause.split("/")[1] in caller_apps()
+def _is_of_own_app(cause: str) -> bool:
+    """An app has no service before its first deploy from git, or during its first restore."""
+    return cause.startswith((OF_GIT, STALLED_COPY)) and cause.split("/")[1] in caller_apps()
 
 
 def visible_certificates(
@@ -118,7 +118,7 @@ def visible_alerts(view: View, status: AlertsStatus) -> AlertsStatus:
     alerts = tuple(
         replace(alert, sent_to=())
         for alert in status.alerts
-        if _is_of_own_source(alert.cause)
+        if _is_of_own_app(alert.cause)
         or (
             alert.services
             and all(name in own and own[name] <= alert.since for name in alert.services)

@@ -185,10 +185,12 @@ async def load_reviews(backend: Backend) -> tuple[object, ...]:
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of scheduled volume backups and of restores."""
     await import_in_thread(
+        "manager.api.backups.copies",
         "manager.api.backups.files",
         "manager.api.backups.recreation",
         "manager.api.backups.volume_backups",
     )
+    from manager.api.backups.copies import CopyHandlers
     from manager.api.backups.files import BackupFileHandlers
     from manager.api.backups.recreation import RecreationHandlers
     from manager.api.backups.volume_backups import VolumeBackupHandlers
@@ -197,4 +199,5 @@ async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
         VolumeBackupHandlers(backend),
         RecreationHandlers(backend),
         BackupFileHandlers(backend),
+        CopyHandlers(backend),
     )

@@ -33,6 +33,16 @@ async def relay_to_leader(
         return stream.response
 
 
+async def read_from_leader(backend: Backend, call: Call) -> bytes | None:
+    """As `relay_to_leader`, for a GET whose response this manager has to filter."""
+    if (leader := _other_leader(backend, call)) is None:
+        return None
+    request = Request("GET", request_target(call), [(_RELAYED, "1")])
+    async with agent_client(backend.agents, leader).send(request) as response:
+        await response.raise_for_status()
+        return await response.read()
+
+
 async def relay_download(backend: Backend, call: Call) -> web.StreamResponse | None:
     """As `relay_to_leader`, for a GET with any content. If that breaks off, so does this."""
     if (leader := _other_leader(backend, call)) is None:

@@ -1,6 +1,5 @@
 """Requests restore tests, chooses the one that runs next, and stores its result."""
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
@@ -24,6 +23,7 @@ from manager.backup.volumes.status import last_backup
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.keyed_changes import put
 from manager.state.view import View
+from shoal.common.aio.copy_watch import begin_counting
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreTestRequest
 from shoal.model.apps.versions import short_name
@@ -32,10 +32,10 @@ from shoal.model.backups.volume_backups import FinishedBackup
 from shoal.model.backups.volume_jobs import Tested
 from shoal.model.changes import Change, Group
 from shoal.model.errors import first_of
+from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
 
-_MAX_HOURS = 12
 _GONE = Tested(failure="the storage no longer has a backup of the volume")
 
 
@@ -124,10 +124,10 @@ class RestoreTests:
         if is_lost(self._view.node(volume.node_id)):
             return Tested(obstacle=f"its node {volume.hostname} is down")
         try:
-            async with asyncio.timeout(_MAX_HOURS * 3600):
+            async with self._tools.copies.running(
+                CopyKind.RESTORE_TEST, app=volume.app, volume=volume.volume
+            ):
                 return await self._test(volume, last)
-        except TimeoutError:
-            return Tested(obstacle=f"the test did not end within {_MAX_HOURS} hours")
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
             if isinstance(first_of(error), RepositoryDamaged):
                 return Tested(failure=failure_text(error))
@@ -141,6 +141,7 @@ class RestoreTests:
             snapshots = {snapshot.id: snapshot for snapshot in await repository.snapshots()}
             if (newest := newest_backup(volume, snapshots.values())) is None:
                 return _GONE
+            begin_counting(newest.size or last.size)
             return await self._tools.node_jobs.test_restore(
                 volume.node_id,
                 volume.volume,

@@ -34,7 +34,7 @@ def _image_tools(m: ManagerParts, c: Context) -> "ImageTools":
     from manager.images.transfer import ImageTransfer
 
     nodes = ImageTransfer(m.image_hosts, m.env.agents)
-    return ImageTools(m.memory, c.commit, _storages(m), nodes, m.clock)
+    return ImageTools(m.memory, c.commit, _storages(m), nodes, m.clock, m.copies)
 
 
 def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
@@ -69,6 +69,7 @@ def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
         checks=m.checks,
         operations=m.operations,
         ask_agent=m.env.ask_agent,
+        copies=m.copies,
     )
     return VolumeBackups(tools, c.jobs).reconcile
 

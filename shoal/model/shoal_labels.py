@@ -141,8 +141,9 @@ with your own dump command.
 DUMP_PATH = "shoal.backup.path"
 """Service label (`/data`): The volume that the dump stands for, if the service has several."""
 DUMP_TIMEOUT = "shoal.backup.timeout"
-"""Service label (`1h`): How long a dump may write nothing before the backup fails (default 15
-minutes).
+"""Service label (`1h`): How long a dump may write nothing before the backup fails, also if its
+server is busy. By default, only a
+[stall](docs/reference/backups.md#progress-and-stalls) ends it.
 """
 BACKUP_WAIT = "shoal.backup.wait"
 """Service label (`10m`): How long a deploy or update of the app [waits for its

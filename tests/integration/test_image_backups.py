@@ -35,6 +35,7 @@ from manager.images.transfer import ImageTransfer
 from manager.monitoring.problems.image_backups import image_backup_problems
 from manager.store.commit import Commit
 from shoal.common.clock import SystemClock
+from shoal.common.host.running_copies import RunningCopies
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Create, Update
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
@@ -126,7 +127,12 @@ class Cluster:
         self.storages = Storages(self.memory, manager.sealer, self.open)
         commit = Commit(manager.kv, self.memory, SystemIds())
         self.tools = ImageTools(
-            self.memory, commit, self.storages, ImageTransfer(node, node), self.clock
+            self.memory,
+            commit,
+            self.storages,
+            ImageTransfer(node, node),
+            self.clock,
+            RunningCopies("manager", self.clock, None),
         )
         self.restored_at = None
         files = BackupFiles(manager.kv, b"k" * 32, CLUSTER, self.clock)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 
 import structlog
 from aiohttp import web
@@ -10,6 +11,7 @@ from aiohttp import web
 from agent.api.heartbeats import heartbeats
 from agent.backups.jobs import VolumeJobs
 from agent.backups.server_start import Delay
+from shoal.common.aio.copy_watch import CopyWatch, watched_copy
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
@@ -41,8 +43,12 @@ class _Events:
         self._is_delayed |= isinstance(step, Delay)
         self.changed.set()
 
-    def event(self) -> JobEvent:
-        return JobEvent(step=self._step, is_delayed=self._is_delayed)
+    def report_progress(self, copy: CopyWatch) -> None:
+        if not copy.idle_seconds:
+            self.changed.set()
+
+    def event(self, copy: CopyWatch) -> JobEvent:
+        return JobEvent(step=self._step, is_delayed=self._is_delayed, progress=copy.progress())
 
 
 class VolumeJobHandlers:
@@ -99,9 +105,12 @@ async def _keep_staged(
 
 @asynccontextmanager
 async def _reporting(events: _Events, volume: str) -> AsyncIterator[None]:
-    """Send a job's steps during the block, and then its error, if any."""
+    """Send a job's steps and progress during the block, and then its error, if any."""
     try:
-        async with heartbeats(events.stream, events.event, events.changed):
+        async with (
+            watched_copy(None, events.report_progress) as copy,
+            heartbeats(events.stream, partial(events.event, copy), events.changed),
+        ):
             yield
     except ConnectionError:
         raise

@@ -22,6 +22,7 @@ from agent.backups.guards import check_room, guarded
 from agent.backups.scripts import last_lines
 from agent.disk.tree_sizes import size_of
 from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.clock import monotonic
 from shoal.common.linux.background_work import Rank, ranked_program
 from shoal.model.errors import FailedPrecondition, ResourceExhausted
@@ -44,7 +45,7 @@ class InstantCopy:
 
     async def make(self, paused: Callable[[], AbstractAsyncContextManager[None]]) -> None:
         """Copy the files, or raise. No pause begins that is likely to reach its limit."""
-        size = await asyncio.to_thread(size_of, self._volume)
+        size = await in_watched_thread(size_of, self._volume)
         usage = await asyncio.to_thread(shutil.disk_usage, self._target)
         if size > usage.free * _USABLE_SPACE:
             raise ResourceExhausted("the node's disk has no room for a copy of the volume")
@@ -69,7 +70,7 @@ class InstantCopy:
 
     async def _prepare(self, rank: Rank) -> float:
         """Make a pass without a pause. Return the seconds that a pause would have taken."""
-        settled = await asyncio.to_thread(settled_files, self._volume, self._settled)
+        settled = await in_watched_thread(settled_files, self._volume, self._settled)
         began = monotonic()
         await self._update(rank)
         self._settled = settled
@@ -77,7 +78,7 @@ class InstantCopy:
 
     async def _update(self, rank: Rank) -> str:
         """Copy what has changed. Return any error: files may vanish until the pause."""
-        await asyncio.to_thread(self._remove_outdated)
+        await in_watched_thread(self._remove_outdated)
         views = (*view_of(self._volume, "ro"), *view_of(self._target, "rw"))
         async with (
             ranked_program(rank) as ranked,

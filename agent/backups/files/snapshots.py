@@ -1,6 +1,5 @@
 """Saves a volume's files or a dump as a restic snapshot, and restores the files."""
 
-import asyncio
 import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ import msgspec
 from agent.backups.files.holes import punch_holes
 from agent.backups.files.sqlite_copies import SqliteCopies
 from shoal.common.aio.child_processes import isolated_python
+from shoal.common.aio.copy_watch import begin_counting, in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic, ResticError, latest_other_files, tag_arguments
 from shoal.common.error_text import printable
@@ -32,6 +32,13 @@ class Summary(msgspec.Struct, frozen=True):
     snapshot_id: str
     total_bytes_processed: int
     data_added: int
+
+
+class _Status(msgspec.Struct, frozen=True):
+    """A message of `restic backup --json` about its progress. The total grows with its scan."""
+
+    bytes_done: int
+    total_bytes: int = 0
 
 
 async def save_files(
@@ -114,7 +121,7 @@ async def restore_files(
     if restored.is_symlink() or not restored.is_dir():
         raise FailedPrecondition(f"snapshot {snapshot[:8]} does not have a volume's files")
     if not can_skip_zeros:
-        await uninterrupted(asyncio.to_thread(punch_holes, restored))
+        await uninterrupted(in_watched_thread(punch_holes, restored))
     return restored
 
 
@@ -125,12 +132,17 @@ def view_of(directory: Path, mode: str, copies: Path | None = None) -> Sequence[
 
 async def _read_summary(output: AsyncIterator[bytes], found: list[Summary]) -> None:
     """Add the summary to `found`, where it stays if restic then reports an error."""
-    rest = b""
+    rest, meter = b"", begin_counting()
     async for chunk in output:
         *lines, rest = (rest + chunk).split(b"\n")
         for line in lines:
-            with suppress(msgspec.MsgspecError):  # a line about the progress
-                found.append(msgspec.json.decode(line[line.find(b"{") :], type=Summary))
+            message = line[line.find(b"{") :]
+            with suppress(msgspec.MsgspecError):  # another kind of message
+                status = msgspec.json.decode(message, type=_Status)
+                meter.advance_to(status.bytes_done)
+                meter.total = status.total_bytes or None
+            with suppress(msgspec.MsgspecError):
+                found.append(msgspec.json.decode(message, type=Summary))
 
 
 def _only(found: Sequence[Summary]) -> Summary:

@@ -1,6 +1,5 @@
 """Makes consistent copies of the SQLite databases in a volume that is in use."""
 
-import asyncio
 import json
 import os
 import re
@@ -11,6 +10,7 @@ from subprocess import DEVNULL, PIPE
 import msgspec
 
 from shoal.common.aio.child_processes import child_process, isolated_python
+from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.backup.restic import literal_pattern
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import OUT_OF_MEMORY, Rank, ranked_program
@@ -57,7 +57,7 @@ async def copy_databases(
         reason = printable(errors.decode(errors="replace"))
         raise FailedPrecondition(reason or "the copy of a SQLite database was killed")
     warnings = tuple(printable(_warning(*json.loads(line))) for line in skipped.splitlines())
-    excludes = await asyncio.to_thread(_write_excludes, volume, directory)
+    excludes = await in_watched_thread(_write_excludes, volume, directory)
     return SqliteCopies(directory, excludes, warnings)
 
 

@@ -21,6 +21,7 @@ from agent.backups.upgrade import census, files
 from agent.engine.container import Container
 from agent.engine.execs import Execs
 from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.copy_watch import counted, in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.backups.volume_jobs import DumpLoader, Servers
@@ -66,7 +67,7 @@ class Conversion:
         self._report(f"copying the files of {self._old}")
         await _copy(volume, self._outer)
         before = await self._read_old()
-        await uninterrupted(asyncio.to_thread(self._keep_other_files))
+        await uninterrupted(in_watched_thread(self._keep_other_files))
         try:
             await self._load(before, is_repair=False)
         except ScriptFailed as error:
@@ -94,8 +95,8 @@ class Conversion:
             title = f"the dump of {self._old}"
             dump = self._script(server, title, POSTGRES.dump, SHOAL_UPGRADE="1")
             with gzip.open(self._dump, "wb", compresslevel=1) as file:
-                async with aclosing(dump.read(old.settings.silent_seconds)) as chunks:
-                    async for chunk in chunks:
+                async with aclosing(dump.read(old.settings.timeout)) as chunks:
+                    async for chunk in counted(chunks):
                         await uninterrupted(asyncio.to_thread(file.write, chunk))
             if dump.doubts:
                 raise FailedPrecondition("; ".join(dump.doubts))
@@ -150,7 +151,7 @@ class Conversion:
             )
         data = self.result / wanted.directory
         await uninterrupted(
-            asyncio.to_thread(other_files.put_back, inner, data, _OWN, lambda _: True)
+            in_watched_thread(other_files.put_back, inner, data, _OWN, lambda _: True)
         )
 
     async def _dumped(self) -> AsyncIterator[bytes]:
@@ -160,7 +161,7 @@ class Conversion:
 
     async def _census(self, server: Container, name: str) -> census.Census:
         script = self._script(server, f"counting the rows in {name}", census.CENSUS)
-        async with aclosing(script.read(self._servers.new.settings.silent_seconds)) as chunks:
+        async with aclosing(script.read(self._servers.new.settings.timeout)) as chunks:
             return census.parse_census(b"".join([chunk async for chunk in chunks]))
 
     def _script(self, server: Container, title: str, work: str, **env: str) -> Script:
@@ -169,7 +170,7 @@ class Conversion:
 
 
 async def _copy(source: Path, target: Path) -> None:
-    await uninterrupted(asyncio.to_thread(other_files.remove, target))
+    await uninterrupted(in_watched_thread(other_files.remove, target))
     command = ("cp", "--archive", "--reflink=auto", "--", str(source), str(target))
     async with child_process(*command, stderr=PIPE) as process:
         _, said = await process.communicate()

@@ -15,8 +15,8 @@ from agent.engine.volume_replacement import check_unused, plain_volume, replacem
 from agent.volumes import archives, users_file
 from agent.volumes.image_content import is_empty
 from agent.volumes.records import check_volume
+from shoal.common.aio.copy_watch import in_watched_thread, sync_watched
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.linux.libc import sync_file_system
 from shoal.model.apps.data_upgrades import DataSwitch, MajorFiles
 from shoal.model.assignment import OutdatedVolume
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
@@ -71,10 +71,10 @@ class Swap:
             labels = with_users(engine.volumes.get(switch.volume).labels, users)
             async with replacement(engine, switch.volume, copy, labels, fill_copy) as replace:
                 await replace()
-        await asyncio.to_thread(sync_file_system, self.files)
+        await sync_watched(self.files)
         if switch.source in engine.volumes and is_empty(self._directory(switch.source)):
             with suppress(Conflict):  # a stopped container mounts it; it stays, empty
-                await asyncio.to_thread(engine.volumes.remove, switch.source, engine.users_of)
+                await in_watched_thread(engine.volumes.remove, switch.source, engine.users_of)
 
     def check(self) -> None:
         """Raise if the swap would lose a write, or overwrite another volume."""

@@ -24,6 +24,7 @@ from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.routes import shoal_routes
 from shoal.model.capabilities import Capability
 from shoal.model.errors import ErrorCode, PermissionDenied
+from shoal.model.volumes.copy_progress import CopyKind
 
 
 class DefinitionRestoreHandlers:
@@ -47,7 +48,12 @@ class DefinitionRestoreHandlers:
 
     @handles(shoal_routes.DEFINITION_RESTORE_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
-        return await self._answer(call, DefinitionRestore.deploy)
+        async def load_and_deploy(restore: DefinitionRestore) -> msgspec.Struct:
+            app = call.parts["app"]
+            async with self._backend.copies.running(CopyKind.IMAGE_RESTORE, app=app):
+                return await restore.deploy()
+
+        return await self._answer(call, load_and_deploy)
 
     @handles(shoal_routes.DEFINITION_RESTORE_FOLLOW)
     async def follow(self, call: Call) -> web.StreamResponse:

@@ -41,6 +41,7 @@ from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Group
 from shoal.model.formats.wording import utc_text
+from shoal.model.volumes.copy_progress import CopyKind
 
 
 class RecreationHandlers:
@@ -171,7 +172,8 @@ class RecreationHandlers:
         check_app_name(request.app)
         if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
             return relayed
-        return call.json(await self.definitions.bring_back(request.app))
+        async with self._backend.copies.running(CopyKind.IMAGE_RESTORE, app=request.app):
+            return call.json(await self.definitions.bring_back(request.app))
 
     async def _write(self, decide: Callable[[], Iterable[Change]], reason: str) -> None:
         await self._operations.writer.write(lambda: (Group(tuple(decide()), reason), None))

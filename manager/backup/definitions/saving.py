@@ -1,6 +1,5 @@
 """The leader's controller that stores the definitions of apps, each with its images."""
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime, timedelta
@@ -28,7 +27,7 @@ from manager.backup.definitions.status import (
     valid_since,
 )
 from manager.backup.due import UPKEEP, due_at, seconds_until
-from manager.backup.images.status import LONGEST, MAX_HOURS, images_of, verification_of
+from manager.backup.images.status import images_of, verification_of
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.storage.repositories import Repositories
@@ -41,7 +40,8 @@ from manager.store.encryption import Sealer
 from shoal.common.backup.restic import Snapshot
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.changes import Group
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
 
@@ -120,7 +120,7 @@ class DefinitionBackups:
             async with (
                 self._tools.storages.open(None) as repositories,
                 (repository := repositories.images()).lock,
-                asyncio.timeout(LONGEST.total_seconds()),
+                self._tools.copies.running(CopyKind.DEFINITION_BACKUP),
             ):
                 stored, images = await repository.contents()
                 for app, definition in definitions.items():
@@ -131,8 +131,6 @@ class DefinitionBackups:
                         errors[app] = failure_text(error)
                     del left[app]
         except Exception as error:  # noqa: BLE001 - stored for the user
-            if isinstance(error, TimeoutError):
-                error = Unavailable(f"it took over {MAX_HOURS} hours")
             errors |= dict.fromkeys(left, failure_text(error))
         return errors
 
@@ -186,6 +184,7 @@ class DefinitionBackups:
             async with (
                 self._tools.storages.open(None) as repositories,
                 (repository := repositories.images()).lock,
+                self._tools.copies.running(CopyKind.CLEANUP),
             ):
                 stored, _ = await repository.contents()
                 old = [

@@ -22,6 +22,7 @@ from shoal.common.clock import monotonic
 from shoal.model.backups.image_backups import ImageRestoreFailure
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import ClusterError
+from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
 
@@ -82,7 +83,10 @@ class ImageRestore:
         if not lost or (source := self._tools.storages.scheduled()) is None:
             return {}
         try:
-            async with self._tools.storages.open(source) as repositories:
+            async with (
+                self._tools.copies.running(CopyKind.IMAGE_RESTORE),
+                self._tools.storages.open(source) as repositories,
+            ):
                 return await self._fetch_all(repositories.images(), lost)
         except ClusterError as error:
             return {image.owner: str(error) for image in lost}
@@ -124,7 +128,8 @@ class ImageRestore:
 
         async def fetch(snapshot: Snapshot, images: Sequence[NeededImage]) -> None:
             try:
-                async with turns:
+                running = self._tools.copies.running(CopyKind.IMAGE_RESTORE, app=images[0].app)
+                async with turns, running:
                     names = [image.name for image in images]
                     await load_images(self._tools.nodes, repository, snapshot, names)
             except ClusterError as error:

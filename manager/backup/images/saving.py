@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from manager.backup.due import IMAGES, due_at
 from manager.backup.images.status import (
     LONGEST,
-    MAX_HOURS,
     NeededImage,
     by_app,
     image_backup_of,
@@ -28,6 +27,7 @@ from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.changes import Group
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.errors import ClusterError, Conflict
+from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
 
@@ -52,15 +52,11 @@ class ImageBackups:
     async def store(self) -> bool:
         """Store the missing ones; return whether that has worked. Errors are recorded."""
         result = image_backup_of(self._memory)
-        try:
-            async with asyncio.timeout(LONGEST.total_seconds()):
-                for _ in range(_PASSES):
-                    needed = needed_images(self._memory)
-                    result = await self._stored(needed)
-                    if needed == needed_images(self._memory):
-                        break
-        except TimeoutError:
-            result = replace(result, error=f"the upload took over {MAX_HOURS} hours")
+        for _ in range(_PASSES):
+            needed = needed_images(self._memory)
+            result = await self._stored(needed)
+            if needed == needed_images(self._memory):
+                break
         if result.error:
             _log.warning("images not backed up", reason=result.error)
         result, before = replace(result, busy_until=None), image_backup_of(self._memory)
@@ -90,7 +86,8 @@ class ImageBackups:
                 (repository := repositories.images()).lock,
             ):
                 waiting.reschedule(None)
-                await repository.expire()
+                async with self._tools.copies.running(CopyKind.CLEANUP):
+                    await repository.expire()
         except TimeoutError:
             _log.info("old images are deleted after the next backup: an upload is running")
         except ClusterError as error:  # as for old backups, which may have an object lock
@@ -114,7 +111,10 @@ class ImageBackups:
                     # The backups of definitions may be uploading the same images.
                     if (repository := repositories.images()).lock.locked():
                         await self._announce_delay()
-                    async with repository.lock:
+                    async with (
+                        repository.lock,
+                        self._tools.copies.running(CopyKind.IMAGE_BACKUP),
+                    ):
                         stored = await self._complete(repository, own, absent, errors)
             except ClusterError as error:
                 errors.append(str(error))

@@ -22,9 +22,8 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
-MAX_HOURS = 2
-LONGEST = timedelta(hours=MAX_HOURS)
-"""How long a job may use the repository of images, and so delay a backup."""
+LONGEST = timedelta(hours=2)
+"""How long work on the repository of images may delay a backup before that is overdue."""
 
 
 class NeededImage(Struct, frozen=True, kw_only=True):

@@ -1,27 +1,22 @@
 """Loads images from their backup onto a node."""
 
-import asyncio
 from collections.abc import Sequence
 
 from manager.backup.images.nodes import NodeImages
-from manager.backup.images.status import LONGEST
 from manager.backup.storage.image_repository import ImageRepository
 from shoal.common.backup.restic import Snapshot
 from shoal.model.errors import FailedPrecondition
 
 
 async def load_images(
-    nodes: NodeImages, repository: ImageRepository, snapshot: Snapshot, names: Sequence[str]
+    nodes: NodeImages,
+    repository: ImageRepository,
+    snapshot: Snapshot,
+    names: Sequence[str],
 ) -> None:
     """Load a snapshot, and check that a node then has each of these images."""
-    try:
-        async with (
-            asyncio.timeout(LONGEST.total_seconds()),
-            repository.archive(snapshot) as archive,
-        ):
-            await nodes.load(archive)
-    except TimeoutError as error:
-        raise FailedPrecondition(f"loading {names[0]} took too long") from error
+    async with repository.archive(snapshot) as archive:
+        await nodes.load(archive)
     for name in names:
         if not await nodes.is_on_a_node(name):
             raise FailedPrecondition(f"no node has {name} after loading its backup")

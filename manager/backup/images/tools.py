@@ -7,6 +7,7 @@ from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
+from shoal.common.host.running_copies import RunningCopies
 
 
 class ImageTools(Struct, frozen=True):
@@ -17,3 +18,4 @@ class ImageTools(Struct, frozen=True):
     storages: Storages
     nodes: NodeImages
     clock: Clock
+    copies: RunningCopies

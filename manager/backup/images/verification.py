@@ -1,6 +1,5 @@
 """Verifies the repository of images after a scheduled backup, as those of volumes are."""
 
-import asyncio
 from contextlib import suppress
 from functools import partial
 
@@ -19,6 +18,7 @@ from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.errors import ClusterError
+from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
 
@@ -56,9 +56,9 @@ class ImageVerifier:
 
     async def _check(self, source: BackupSource, turn: int) -> None:
         async with (
-            asyncio.timeout(LONGEST.total_seconds()),
             self._tools.storages.open(source) as repositories,
             (images := repositories.images()).lock,
+            self._tools.copies.running(CopyKind.CHECK),
         ):
             if await images.repository.exists():
                 await images.repository.verify(turn, bytes_per_check(self._memory))

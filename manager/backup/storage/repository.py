@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import hmac
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -29,6 +29,7 @@ from manager.backup.storage.repository_server import Permission, RepositoryServe
 from manager.backup.storage.repository_tunnel import Tunnel
 from manager.backup.storage.verification_rounds import parts_of
 from shoal.common.aio.concurrent import first_error
+from shoal.common.aio.copy_watch import counted, current_copy, watched_copy
 from shoal.common.backup.restic import (
     Restic,
     ResticError,
@@ -251,7 +252,7 @@ class Repository:
             await restic.run(
                 *("backup", "--quiet", "--host", "shoal", "--stdin", "--stdin-filename", name),
                 *tag_arguments(tags),
-                stdin=content,
+                stdin=counted(content),
             )
 
     @asynccontextmanager
@@ -263,7 +264,7 @@ class Repository:
             self._restic() as restic,
             restic.output("dump", "--no-lock", "--quiet", snapshot.id, f"/{name}") as chunks,
         ):
-            yield chunks
+            yield counted(chunks)
 
     @asynccontextmanager
     async def list_files(
@@ -356,7 +357,10 @@ class Repository:
     ) -> AsyncIterator[Restic]:
         """Yield restic on this manager, with the passphrase. It is urgent by default."""
         try:
-            async with self._serving(permission, hidden_locks) as (server, port, _):
+            async with (
+                nullcontext() if current_copy() else watched_copy(),  # as for a user's listing
+                self._serving(permission, hidden_locks) as (server, port, _),
+            ):
                 restic = Restic(loopback_url(port, server.token), self._passphrase, self._state)
                 yield restic if in_background else restic.urgent()
         except ResticError as error:

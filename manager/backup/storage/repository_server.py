@@ -27,6 +27,7 @@ from manager.backup.storage.repository_files import (
     SNAPSHOTS,
     RepositoryFiles,
 )
+from shoal.common.aio.copy_watch import note_activity
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.random_values import new_hex_id
@@ -160,6 +161,7 @@ class RepositoryServer:
                 await self._files.delete(kind, name)
                 self._sizes.get(kind, {}).pop(name, None)
                 self._own_locks.discard(name)
+                _note_transfer(kind)
             case _:
                 return web.Response(status=403)
         return web.Response()
@@ -203,6 +205,7 @@ class RepositoryServer:
                     async for chunk in chunks:
                         await response.prepare(request)
                         await response.write(chunk)
+                        _note_transfer(kind)
             except ClusterError:
                 if response.prepared or await self._files.size(kind, name) is not None:
                     raise
@@ -224,16 +227,24 @@ class RepositoryServer:
             self._unindexed_packs.clear()
         elif kind in (LOCKS, DATA) and await self._files.size(kind, name) is None:
             (self._own_locks if kind == LOCKS else self._unindexed_packs).add(name)
-        await self._files.write(kind, name, _verified_body(request, name))
+        await self._files.write(kind, name, _verified_body(request, kind, name))
         self.stored_packs += kind == DATA
 
 
-async def _verified_body(request: web.BaseRequest, name: str) -> AsyncIterator[bytes]:
+def _note_transfer(kind: str) -> None:
+    if kind != LOCKS:  # a restic that hangs still renews its lock
+        note_activity()
+
+
+async def _verified_body(
+    request: web.BaseRequest, kind: str, name: str
+) -> AsyncIterator[bytes]:
     """Yield an upload, and fail unless it matches its name. So no upload can change a file."""
     digest = hashlib.sha256()
     try:
         async for chunk in request.content.iter_chunked(_CHUNK_BYTES):
             digest.update(chunk)
+            _note_transfer(kind)
             yield chunk
     except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
         raise _BadUpload from error

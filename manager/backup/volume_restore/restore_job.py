@@ -7,7 +7,7 @@ data get no task before they are filled, even if the job fails.
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from datetime import timedelta
 from functools import partial
 from itertools import chain
@@ -43,6 +43,7 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.keyed_changes import put
 from manager.state.view import is_stopped, primary_of
+from shoal.common.aio.copy_watch import begin_counting, replacing_data
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.apps.data_work import ROLLBACK_RUN, KeptSnapshot
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
@@ -53,6 +54,7 @@ from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why
+from shoal.model.volumes.copy_progress import CopyKind
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
@@ -210,7 +212,12 @@ class RestoreJob:
             waiting = [] if self._swap else undeployed(view, pending)
             if ready := [volume for volume in pending if volume not in waiting]:
                 await self._write(state=RestoreState.RUNNING)
-                await self._replace(ready)
+                kind = CopyKind.ROLLBACK if self._swap else CopyKind.RESTORE
+                async with self._tools.copies.running(kind, app=restore.app):
+                    with (
+                        replacing_data() if self._restore.has_begun_swapping else nullcontext()
+                    ):
+                        await self._replace(ready)
             else:
                 await self._wait_for_deploy(waiting)
 
@@ -238,6 +245,7 @@ class RestoreJob:
                 await tools.commit.write_decided(
                     "restore", partial(self._swap.beginning, replaced)
                 )
+            stack.enter_context(replacing_data())
             await self._step("Replacing the volumes' data", has_begun_swapping=True)
             origins = {}
             for volume, ready in zip(volumes, staged, strict=True):
@@ -349,6 +357,7 @@ class RestoreJob:
             self._to_replicate |= {} if use.has_files else {volume: labels}
         nodes = self._tools.node_jobs
         nodes = nodes.after_rollout(self._restore.app) if self._swap else nodes
+        begin_counting(snapshot.size)
         staged = await stack.enter_async_context(
             nodes.stage_restore(
                 volume.node_id,

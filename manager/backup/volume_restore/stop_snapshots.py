@@ -5,7 +5,7 @@ is older, so it lacks the files that the last rows name.
 """
 
 from collections.abc import Callable, Collection
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from datetime import datetime
 
 from manager.apps.history.version_backups import kept_backups
@@ -17,17 +17,19 @@ from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.rollout_backups import kept_snapshot
 from manager.state.keyed_changes import edit
 from manager.state.view import View
+from shoal.common.aio.copy_watch import unmeasured
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.data_upgrades import StopSnapshots
 from shoal.model.apps.data_work import DataWork, KeptSnapshot
 from shoal.model.changes import Change
 from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.volumes.copy_progress import CopyKind
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
 
 Locked = Callable[[set[str]], AbstractAsyncContextManager[None]]
 """Keeps other jobs out of the named repositories."""
-_MAX_MINUTES = 5
-"""The app is down meanwhile. Only the changes since the first backup are new to the storage."""
+_LOCK_MINUTES = 5
+"""How long the stopped app waits for other jobs to leave its repositories."""
 
 
 async def save_other_volumes(
@@ -48,10 +50,17 @@ async def save_other_volumes(
         raise FailedPrecondition("the destination of the backup schedule has changed")
     now = tools.clock.now()
     run = f"{run_id(now, '')}-stopped"
-    try:
+    async with AsyncExitStack() as stack:
+        try:
+            with unmeasured():
+                async with awake_timeout(_LOCK_MINUTES * 60):
+                    await stack.enter_async_context(locked({volume.name for volume in volumes}))
+        except TimeoutError as error:
+            raise Unavailable(
+                f"another backup did not end within {_LOCK_MINUTES} minutes"
+            ) from error
         async with (
-            awake_timeout(_MAX_MINUTES * 60),
-            locked({volume.name for volume in volumes}),
+            tools.copies.running(CopyKind.BACKUP, app=work.app),
             tools.storages.open(None) as repositories,
         ):
             for volume in volumes:
@@ -63,8 +72,6 @@ async def save_other_volumes(
                     volume.node_id, volume.volume, repository, tags
                 )
                 snapshots[volume.name, volume.copy] = kept_snapshot(volume, done, run, now)
-    except TimeoutError as error:
-        raise Unavailable(f"it took more than {_MAX_MINUTES} minutes") from error
     return tuple(snapshots.values())
 
 

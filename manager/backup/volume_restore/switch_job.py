@@ -5,7 +5,7 @@ A new leader runs the job again from its start. A node skips what it has already
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -24,6 +24,7 @@ from manager.operations.wait_until import wait_until
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.keyed_changes import edit, put
 from manager.state.view import View, is_stopped
+from shoal.common.aio.copy_watch import replacing_data
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy
@@ -33,6 +34,7 @@ from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.rollouts import AppRollout
+from shoal.model.volumes.copy_progress import CopyKind
 from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim, copy_name
 
 NODE_WAIT = timedelta(minutes=10)
@@ -80,7 +82,13 @@ class Switches:
         deadline = None
         while True:
             try:
-                return await self._replace(locked)
+                async with self._tools.copies.running(CopyKind.UPGRADE, app=self._app):
+                    with (
+                        replacing_data()
+                        if self._swap.work.has_begun_swapping
+                        else nullcontext()
+                    ):
+                        return await self._replace(locked)
             except Unavailable as error:
                 deadline = deadline or self._tools.clock.now() + NODE_WAIT
                 if not self._swap.work.has_begun_swapping or self._tools.clock.now() > deadline:
@@ -94,6 +102,7 @@ class Switches:
         await self._save_other_volumes(locked)
         async with AsyncExitStack() as stack:
             await self.stage(stack)
+            stack.enter_context(replacing_data())
             await self._swap.show("Swapping the files")
             await self._tools.commit.write_decided("upgrade of data", self._swap.beginning)
             await self.swap()

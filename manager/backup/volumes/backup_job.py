@@ -1,7 +1,8 @@
 """Backs up one volume, then verifies and thins its repository when that is due."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime, timedelta
 from functools import partial
 
@@ -42,6 +43,7 @@ from manager.backup.volumes.storages import read_saved
 from manager.backup.volumes.thinning import Thinning
 from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View, primary_of
+from shoal.common.aio.copy_watch import CopyWatch, begin_counting, unmeasured
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import monotonic
 from shoal.model.backups.restore_tests import BackupDoubt
@@ -62,11 +64,11 @@ from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable, fi
 from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.volumes.copy_progress import CopyKind
 from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, DOUBT, MEMBER_IMAGE, MEMBER_OF
 
 _log = structlog.get_logger(__name__)
 
-_MAX_HOURS = 24
 _CLEANUP_CAN_WAIT = timedelta(days=1)
 
 
@@ -107,6 +109,14 @@ class BackupJob:
             VolumeBackupRecord, self._volume.key, lambda record: replace(record, **fields)
         )
 
+    def _running(self, kind: CopyKind) -> AbstractAsyncContextManager[CopyWatch]:
+        volume = self._volume
+        return self._tools.copies.running(kind, app=volume.app, volume=volume.volume)
+
+    async def _check(self, verify: Callable[[int], Awaitable[None]], turn: int) -> None:
+        async with self._running(CopyKind.CHECK):
+            await verify(turn)
+
     async def run(self) -> None:
         begun = self._record
         await self._store(started_at=self._now())
@@ -122,7 +132,7 @@ class BackupJob:
             and next_time(self._schedule.cluster.spec.cron, now) <= now + _CLEANUP_CAN_WAIT
         )
         try:
-            async with asyncio.timeout(_MAX_HOURS * 3600):
+            async with self._running(CopyKind.BACKUP):
                 await self._mark_storage()
                 async with self._tools.storages.open(None) as repositories:
                     repository = await repositories.open_or_create(self._volume.name)
@@ -133,8 +143,6 @@ class BackupJob:
                         await self._verify(repository)
                         await self._thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
-            if isinstance(error, TimeoutError):
-                error = Unavailable(f"it did not end within {_MAX_HOURS} hours")
             self._start.leave(self._volume.key)
             text = failure_text(error)
             _log.warning("volume backup failed", volume=self._volume.key, reason=text)
@@ -230,8 +238,10 @@ class BackupJob:
         # A new index could fail a restore test, or hide what the last check has found.
         may_index = not begun.damage and not self._is_being_tested()
         resumes = await self._uploads.begin(repository, may_index=may_index)
-        await self._start.wait(volume.key)
+        with unmeasured():
+            await self._start.wait(volume.key)
         started = monotonic()
+        begin_counting(begun.last.size if begun.last else None)  # a dump has no other total
         done = await tools.node_jobs.back_up(
             volume.node_id,
             volume.volume,
@@ -337,7 +347,7 @@ class BackupJob:
             view = self._tools.memory
             copies = sum(volume.name == self._volume.name for volume in all_volumes(view))
             verify = partial(repository.verify, most_bytes=bytes_per_check(view, copies))
-            checks = await checks.after(verify, self._tools.clock)
+            checks = await checks.after(partial(self._check, verify), self._tools.clock)
             warning = f"not verified: {checks.obstacle}" if checks.obstacle else record.warning
             await self._store(
                 verified_at=checks.verified_at,
@@ -378,7 +388,8 @@ class BackupJob:
         await repository.forget(with_other_files(old, snapshots, now))
         self._thinning.succeed(self._schedule, snapshots, now)
         if prunes:
-            await repository.prune()
+            async with self._running(CopyKind.CLEANUP):
+                await repository.prune()
             await self._store(pruned_at=now)
             await self._uploads.note_pruned()
 

@@ -15,6 +15,7 @@ from manager.operations.store_writer import WriteChecks
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
+from shoal.common.host.running_copies import RunningCopies
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, first_of
 from shoal.model.objects import KeyedObject
@@ -38,6 +39,7 @@ class JobTools(Struct, frozen=True, kw_only=True):
     checks: WriteChecks
     operations: Operations
     ask_agent: AskAgent
+    copies: RunningCopies
 
     @property
     def cluster_id(self) -> str:

@@ -3,6 +3,7 @@
 A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
-from manager.agents.job_streams import job_events
+from manager.agents.job_streams import SILENT_SECONDS, job_events
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
@@ -21,7 +22,8 @@ from manager.operations.image_logins import source_login
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from shoal.common.aio.stalls import awake_timeout
+from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.copy_watch import CopyWatch, begin_counting, current_copy, follow_progress
 from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
@@ -41,13 +43,12 @@ from shoal.model.backups.volume_jobs import (
     SwitchJob,
     Tested,
 )
-from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 Show = Callable[[str], Awaitable[None]]
-_SWAP_SECONDS = 600.0
 
 
 class StagedRestore:
@@ -60,6 +61,16 @@ class StagedRestore:
         self.warnings = staged.warnings
         self.compared = staged.compared
         self.postgres_versions = staged.postgres_versions
+        self._is_swapping = False
+        self._has_job_ended = asyncio.Event()
+
+    async def follow(self, events: AsyncIterator[JobEvent]) -> None:
+        """Read the job's heartbeats, which also have the progress of the swap."""
+        with suppress(ClusterError):  # the swap reports it
+            async for event in events:
+                if self._is_swapping:
+                    follow_progress(event.progress)
+        self._has_job_ended.set()
 
     async def swap(self) -> None:
         """Replace the volume's files in one step; no running container may mount it.
@@ -67,13 +78,18 @@ class StagedRestore:
         A missing volume is created, and an outdated copy becomes usable again.
         """
         request = Request("POST", shoal_routes.JOB_SWAP.path(id=self._id))
-        try:
-            async with awake_timeout(_SWAP_SECONDS):
-                await self._client.fetch_json(request)
-        except TimeoutError as error:
-            raise Unavailable(
-                f"node {self._host} did not confirm that it replaced the volume's files"
-            ) from error
+        self._is_swapping = True
+        async with alongside(self._fail_without_node()):
+            await self._client.fetch_json(request)
+        self._is_swapping = False
+
+    async def _fail_without_node(self) -> None:
+        """A swap takes as long as the disk needs, but only on a node that responds."""
+        await self._has_job_ended.wait()
+        await asyncio.sleep(SILENT_SECONDS)
+        raise Unavailable(
+            f"node {self._host} did not confirm that it replaced the volume's files"
+        )
 
 
 class NodeJobs:
@@ -118,7 +134,7 @@ class NodeJobs:
                 is_retry=is_retry,
                 resumes=resumes,
             )
-            result = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
+            result, _ = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
         if (done := result.backed_up) is None:
             raise Unavailable(f"node {self._name(node)} reported no snapshot")
         if done.doubts:
@@ -165,11 +181,15 @@ class NodeJobs:
                     format=content.format,
                     loader=loader,
                 )
-                result = await self._run(request, node, shoal_routes.JOB_STAGE, job, show)
+                result, events = await self._run(
+                    request, node, shoal_routes.JOB_STAGE, job, show
+                )
             if result.staged is None:
                 raise Unavailable(f"node {self._name(node)} reported no restored files")
             client = agent_client(self._agents, node)
-            yield StagedRestore(client, self._name(node), result.staged)
+            staged = StagedRestore(client, self._name(node), result.staged)
+            async with alongside(staged.follow(events)):
+                yield staged
 
     async def check_switch(self, app: str, switch: DataSwitch) -> None:
         """Have the node check the files and fetch the images; the database may still run."""
@@ -184,12 +204,13 @@ class NodeJobs:
         """Like `stage_restore`, for the major version that the app's rollout will run."""
         node, job = switch.node_id, self._switch_job(app, switch)
         async with AsyncExitStack() as request:
-            result = await self._run(request, node, shoal_routes.JOB_SWITCH, job, show)
+            result, events = await self._run(request, node, shoal_routes.JOB_SWITCH, job, show)
             if result.staged is None:
                 raise Unavailable(f"node {switch.hostname} reported no upgraded files")
-            yield StagedRestore(
-                agent_client(self._agents, node), switch.hostname, result.staged
-            )
+            client = agent_client(self._agents, node)
+            staged = StagedRestore(client, switch.hostname, result.staged)
+            async with alongside(staged.follow(events)):
+                yield staged
 
     def _switch_job(self, app: str, switch: DataSwitch) -> SwitchJob:
         if switch.source:
@@ -244,7 +265,7 @@ class NodeJobs:
             job = RestoreTestJob(
                 restore=restore, size=snapshot.size or 0, writers=tuple(servers.values())
             )
-            result = await self._run(request, node, shoal_routes.JOB_TEST, job)
+            result, _ = await self._run(request, node, shoal_routes.JOB_TEST, job)
         if result.tested is None:
             raise Unavailable(f"node {self._name(node)} reported no result")
         return result.tested
@@ -256,20 +277,27 @@ class NodeJobs:
         route: Route,
         job: BackupJob | RestoreJob | RestoreTestJob | SwitchJob,
         show: Show | None = None,
-    ) -> JobEvent:
-        """Return a job's result; its request stays open until `stack` closes."""
+    ) -> tuple[JobEvent, AsyncIterator[JobEvent]]:
+        """Return a job's result and later events. Its request is open until `stack` closes."""
         too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
         if route is shoal_routes.JOB_TEST:
             too_old = "a Shoal older than 0.4, which has no restore tests"
         if route is shoal_routes.JOB_SWITCH:
             too_old = "a Shoal older than 0.5, which cannot upgrade a database"
         shown = ""
+        copy = current_copy() or CopyWatch(None)
+        copy.volume, copy.node = _volume_of(job), self._name(node)
         events = job_events(self._agents, self._node(node), route, job, JobEvent, too_old)
         async for event in await stack.enter_async_context(aclosing(events)):
             if event.error:
                 raise FailedPrecondition(event.error)
             if event.backed_up or event.staged or event.tested:
-                return event
+                begin_counting()
+                copy.step, copy.node = "", copy.node if event.staged else ""
+                return event, events
+            follow_progress(event.progress)
+            # A container's output may follow the colon, and viewers see a stall's step.
+            copy.step = event.step.partition(":")[0]
             is_wanted = event.is_delayed or route is not shoal_routes.JOB_STAGE
             if show is not None and is_wanted and event.step != shown:
                 shown = event.step
@@ -288,3 +316,9 @@ class NodeJobs:
 
     def _name(self, node: NodeID) -> str:
         return self._node(node).name
+
+
+def _volume_of(job: BackupJob | RestoreJob | RestoreTestJob | SwitchJob) -> str:
+    if isinstance(job, SwitchJob):
+        return job.switch.volume
+    return job.restore.volume if isinstance(job, RestoreTestJob) else job.volume

@@ -5,6 +5,7 @@ from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
+from manager.monitoring.problems.stalled_copies import stalled_copy
 from manager.state.view import View, is_lost
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import OF_HOST, Action, Problem
@@ -31,6 +32,9 @@ def reported_problems(view: View, facts: Facts) -> Iterator[Problem]:
             if problem.id == COPIES_DIFFER and are_copies_named:
                 continue
             are_copies_named |= problem.id == COPIES_DIFFER
+            if problem.copy is not None:
+                yield from stalled_copy(view, node, problem, problem.copy)
+                continue
             yield Problem(
                 id=f"{OF_HOST}{node.id}/{problem.id}",
                 kind=problem.kind,

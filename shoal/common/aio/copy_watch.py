@@ -11,12 +11,14 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, It
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
+from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.process_activity import (
     ActivityProbe,
     Usages,
@@ -63,6 +65,7 @@ class CopyWatch:
 
     def __init__(self, limits: IdleLimits | None) -> None:
         self.limits = limits
+        self.outer: CopyWatch | None = None
         self.meter = CopyMeter()
         self.volume = self.node = self.step = ""
         self.idle_seconds = 0.0
@@ -77,8 +80,13 @@ class CopyWatch:
         return self.limits is not None and self.idle_seconds >= self.limits.stalled
 
     def progress(self) -> CopyProgress:
+        """The meter's total also stands for one that a reporting process does not know."""
         progress = self.reported or self.meter.progress(monotonic())
-        return replace(progress, idle_seconds=0.0 if self.is_active else self.idle_seconds)
+        return replace(
+            progress,
+            total=progress.total or self.meter.total,
+            idle_seconds=0.0 if self.is_active else self.idle_seconds,
+        )
 
     async def run(self, on_tick: Callable[["CopyWatch"], None]) -> None:
         """Look for activity until cancelled, or raise `CopyStalled`."""
@@ -126,14 +134,20 @@ async def watched_copy(
     """
     watch = CopyWatch(limits)
     if (outer := _CURRENT.get()) is not None:
-        watch.replacing_blocks = outer.replacing_blocks
-    with unmeasured():
-        token = _CURRENT.set(watch)
-        try:
-            async with alongside(watch.run(on_tick)):
-                yield watch
-        finally:
-            _CURRENT.reset(token)
+        watch.outer, watch.replacing_blocks = outer, outer.replacing_blocks
+    with unmeasured(), part_of(watch):
+        async with alongside(watch.run(on_tick)):
+            yield watch
+
+
+@contextmanager
+def part_of(watch: CopyWatch | None) -> Iterator[None]:
+    """Make a copy the current one, as for a second request that belongs to it."""
+    token = _CURRENT.set(watch)
+    try:
+        yield
+    finally:
+        _CURRENT.reset(token)
 
 
 def begin_counting(total: int | None = None) -> CopyMeter:
@@ -194,6 +208,12 @@ async def in_watched_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwa
             return work(*args, **kwargs)
 
     return await asyncio.to_thread(run)
+
+
+async def sync_watched(directory: Path) -> None:
+    """Write a directory's file system to disk."""
+    with watching_writeback():
+        await asyncio.to_thread(sync_file_system, directory)
 
 
 def _watching(source: Callable[[], Usages]) -> AbstractContextManager[None]:

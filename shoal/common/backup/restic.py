@@ -20,6 +20,7 @@ import msgspec
 
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.concurrent import first_error
+from shoal.common.aio.copy_watch import begin_counting
 from shoal.common.backup.restic_cache import prepare_cache, trim_cache
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import (
@@ -28,12 +29,16 @@ from shoal.common.linux.background_work import (
     RankedProgram,
     ranked_program,
 )
+from shoal.common.linux.process_activity import bytes_written
 from shoal.model.errors import UNAVAILABLE_CODE, FailedPrecondition
 from shoal.model.volumes.snapshot_content import AFTER_DUMP, SnapshotContent
 
 _LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
 _TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
 """restic's buffers grow with the number of processors that it uses."""
+_STATUS_LINES = {"RESTIC_PROGRESS_FPS": "0.5"}
+"""For `--json`. restic prints them also while it hangs, so only their numbers are progress."""
+_COUNT_SECONDS = 1.0
 _CONNECTIONS = 3
 _SMALL_PACK_MEBIBYTES = 8
 _CHUNK_BYTES = 256 << 10
@@ -149,6 +154,7 @@ class Restic:
         directories = await asyncio.to_thread(prepare_cache, self._state)
         environment = {"RESTIC_REPOSITORY": self._url, "RESTIC_PASSWORD": self._key}
         environment |= {"PATH": os.environ.get("PATH", os.defpath), **directories, **_TUNING}
+        environment |= _STATUS_LINES if "--json" in arguments else {}
         try:
             with first_error():
                 async with (
@@ -173,9 +179,12 @@ class Restic:
                 ):
                     errors = group.create_task(_tail(process), name="restic errors")
                     feeding = group.create_task(_feed(process, stdin), name="restic input")
+                    tasks = [errors, feeding]
+                    if any(argument.startswith("--target=") for argument in arguments):
+                        tasks.append(group.create_task(_count_restored(process.pid)))
                     yield _checked_output(process, ranked, arguments[0], errors)
-                    feeding.cancel()
-                    errors.cancel()
+                    for task in tasks:
+                        task.cancel()
         finally:
             await asyncio.to_thread(trim_cache, self._state)
 
@@ -239,6 +248,14 @@ async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes] 
         except ConnectionError:  # restic has ended; its exit status says why
             return
     process.stdin.close()
+
+
+async def _count_restored(pid: int) -> None:
+    """Count what `restic restore` writes: before 0.16, it reports no progress."""
+    meter = begin_counting()
+    while True:
+        await asyncio.sleep(_COUNT_SECONDS)
+        meter.advance_to(await asyncio.to_thread(bytes_written, pid))
 
 
 async def _tail(process: asyncio.subprocess.Process) -> str:

@@ -11,7 +11,7 @@ import hmac
 import io
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import datetime
 from html import escape
 from http import HTTPStatus
@@ -19,12 +19,14 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 import aiohttp
+from typing_extensions import override
 from yarl import URL
 
+from shoal.common.aio.copy_watch import note_activity
 from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.s3_retries import RetryPolicy, is_full, is_temporary
 from shoal.common.backup.storage_full import StorageFull
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.error_text import printable, shortened
 from shoal.common.outbound.http_client import failure_reason, read_small_body, send_request
 from shoal.common.outbound.retry_after import retry_after_seconds
@@ -44,7 +46,7 @@ PART_BYTES = 8 << 20
 MAX_PARTS = 10_000
 _MAX_PART_BYTES = 84 << 20  # 880 GB in total
 _TAIL_BYTES = 64
-_REQUEST_SECONDS = 900  # for each PART_BYTES of its body
+_REQUEST_SECONDS = 900  # from the last bytes that were sent until the response
 _ABORT_SECONDS = 10
 _MAX_RETRY_AFTER_SECONDS = 60.0
 _RETRIES = RetryPolicy()
@@ -332,9 +334,9 @@ class Bucket:
             self._clock.now(),
         )
         headers.update(unsigned_headers)
-        data = io.BytesIO(body) if body else None
         try:
-            async with asyncio.timeout(_REQUEST_SECONDS * max(1, len(body) / PART_BYTES)):
+            async with asyncio.timeout(_REQUEST_SECONDS) as limit:
+                data = _Upload(body, limit) if body else None
                 answer = await send_request(
                     self._session, method, url, headers, follow_redirects=False, data=data
                 )
@@ -375,6 +377,21 @@ class Bucket:
 
     def _url_of(self, key: str) -> str:
         return f"s3://{self._bucket}/{key} at {self._endpoint}"
+
+
+class _Upload(io.BytesIO):
+    """A request's body. Each part that is sent is progress, and extends the time limit."""
+
+    def __init__(self, body: bytes, limit: asyncio.Timeout) -> None:
+        super().__init__(body)
+        self._limit = limit
+
+    @override
+    def read(self, size: int | None = -1, /) -> bytes:
+        note_activity()
+        with suppress(RuntimeError):  # the server has already responded
+            self._limit.reschedule(monotonic() + _REQUEST_SECONDS)
+        return super().read(size)
 
 
 class _NoSuchUpload(FailedPrecondition):

@@ -15,8 +15,9 @@ from shoal.common.aio.copy_watch import LIMITS, CopyWatch, IdleLimits, watched_c
 from shoal.common.clock import Clock
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.problems import STALLED_COPY
 from shoal.model.volumes.copy_progress import CopyKind, RunningCopy
-from shoal.model.volumes.stalled_copies import STALLED_COPY, stall_problem
+from shoal.model.volumes.stalled_copies import stall_problem
 
 
 class RunningCopies:
@@ -39,7 +40,9 @@ class RunningCopies:
         self._report()  # ends those of a daemon that was killed
 
     def all(self) -> list[RunningCopy]:
-        return [_state_of(copy, watch) for copy, watch in self._running.items()]
+        """Return the copies, except those that wait for one that they contain."""
+        outer = [watch.outer for watch in self._running.values()]
+        return [_state_of(copy, w) for copy, w in self._running.items() if w not in outer]
 
     @asynccontextmanager
     async def running(

@@ -14,6 +14,7 @@ from shoal.common.linux.process_files import SYSTEM_TIME, USER_TIME, process_fil
 
 _LEAST_SHARE_OF_A_CORE, _LEAST_CPU_SECONDS = 0.02, 0.02
 _LEAST_BYTES = 16 << 10
+_WRITTEN_STEP = 1 << 20
 _DISK = ("read_bytes", "write_bytes")
 
 
@@ -69,11 +70,21 @@ def written_pages() -> Usages:
     return {}
 
 
+def bytes_written(pid: int) -> int:
+    """Return about how much a process has written, in steps that its messages do not reach."""
+    written = _io_counters(str(pid)).get("wchar", 0)
+    return written - written % _WRITTEN_STEP
+
+
+def _io_counters(directory: str) -> dict[str, int]:
+    lines = (line.partition(": ") for line in process_file(directory, "io").splitlines())
+    return {name: int(value) for name, _, value in lines}
+
+
 def _usage(directory: str, counters: Iterable[str]) -> Usage | None:
     if not (stat := process_file(directory, "stat").rpartition(")")[2].split()):
         return None
-    lines = (line.partition(": ") for line in process_file(directory, "io").splitlines())
-    io = {name: int(value) for name, _, value in lines}
+    io = _io_counters(directory)
     ticks = int(stat[USER_TIME]) + int(stat[SYSTEM_TIME])
     return Usage(ticks / os.sysconf("SC_CLK_TCK"), sum(io.get(name, 0) for name in counters))
 

@@ -18,7 +18,7 @@ class ProgramResult(msgspec.Struct, frozen=True):
 
 
 def run_program(
-    command: Sequence[str], stdin: str = "", *, seconds: float = _SECONDS
+    command: Sequence[str], stdin: str = "", *, seconds: float | None = _SECONDS
 ) -> ProgramResult:
     """Run a program in the calling thread's network namespace.
 

@@ -121,7 +121,8 @@ class ProblemKind(StrEnum):
     """A [volume's backups](docs/reference/backups.md#backup-states) are failed, overdue,
     damaged or paused; a [passphrase change](docs/reference/backups.md#change-the-passphrase) is
     unconfirmed; or [images](docs/reference/backups.md#images-that-no-registry-has) cannot be
-    backed up or fetched.
+    backed up or fetched. Or a backup, restore or move has [made no
+    progress](docs/reference/backups.md#progress-and-stalls) for a minute.
     """
     BACKUP_MISSING = "backup-missing"
     """An app's volume has no schedule or no backup yet, or an app writes to a host path. No
@@ -163,6 +164,9 @@ OF_GIT = "git/"
 """With `APP/` and a commit or `source`, the ID of a problem of a deploy from git."""
 OF_HOST = "on-host/"
 """With a node's ID and `/`, the start of the IDs of the problems that its host reports."""
+STALLED_COPY = "stalled-copy/"
+"""Begins the ID of the problem that a copy of data makes no progress. Its app's name and `/`
+follow; the name is empty for the cluster's own work."""
 OF_INGRESS_PATH = "ingress-path/"
 """With a node's ID, the ID of the problem that requests do not get to it or through it."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)

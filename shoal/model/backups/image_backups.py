@@ -13,7 +13,7 @@ class ImageBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         stored: the digests of those that are at the destination.
         unsaved: the digests of the others; `error` or `lacks_restic` says why.
-        busy_until: while images are uploaded, the time at which the leader gives up.
+        busy_until: while images are uploaded, the time at which the backup is overdue.
     """
 
     table = "image-backup"

@@ -12,7 +12,7 @@ class ImageVerification(KeyedObject, frozen=True, kw_only=True, gc=False):
         passes: how many have passed; it selects the part of the data that the next one reads.
         error: why the repository is damaged, or has long not been checked.
         unverified_since: since when no check could run.
-        busy_until: while one runs, the time at which the leader gives up.
+        busy_until: while one runs, the time at which the backup is overdue.
     """
 
     table = "image-verification"

@@ -17,6 +17,7 @@ from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.assignment import AssignedTask, Payload
 from shoal.model.formats.json_names import FullJSON
+from shoal.model.volumes.copy_progress import CopyProgress
 from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 
@@ -148,10 +149,12 @@ class JobEvent(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         is_delayed: this step or an earlier one has explained an unusual wait.
+        progress: None from an agent before 0.7.
     """
 
     step: str = ""
     is_delayed: bool = False
+    progress: CopyProgress | None = None
     error: str = ""
     backed_up: BackedUp | None = None
     staged: Staged | None = None

@@ -94,6 +94,10 @@ class CopyMeter:
     def add(self, size: int) -> None:
         self._done += size
 
+    def advance_to(self, done: int) -> None:
+        """Take over a program's own count."""
+        self._done = max(self._done, done)
+
     @property
     def done(self) -> int:
         return self._done

@@ -16,6 +16,7 @@ from shoal.model.shoal_labels import (
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 _DEFAULT_TIMEOUT = timedelta(minutes=15)
+"""COMPAT(peer 0.6): It applies under an older manager or agent, which watches no progress."""
 _FORMATS = {
     "postgres": DumpFormat.POSTGRES,
     "postgresql": DumpFormat.POSTGRES,
@@ -37,7 +38,8 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
         dump: the shell command of the format `CUSTOM`.
         load: a shell command that replaces the format's own.
         path: where the volume that the dump stands for is mounted, if a label says so.
-        silent_seconds: how long a dump may write nothing.
+        silent_seconds: how long a dump may write nothing, if it `has_timeout`.
+        has_timeout: a label has set that limit.
     """
 
     is_off: bool = False
@@ -46,6 +48,11 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
     load: str = ""
     path: str = ""
     silent_seconds: float = _DEFAULT_TIMEOUT.total_seconds()
+    has_timeout: bool = True
+
+    @property
+    def timeout(self) -> float | None:
+        return self.silent_seconds if self.has_timeout else None
 
     @classmethod
     def of(cls, labels: Mapping[str, str]) -> Self:
@@ -59,4 +66,5 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
             load=labels.get(LOAD_COMMAND, "").strip(),
             path=posixpath.normpath(path) if path else "",
             silent_seconds=(duration(labels, DUMP_TIMEOUT) or _DEFAULT_TIMEOUT).total_seconds(),
+            has_timeout=bool(duration(labels, DUMP_TIMEOUT)),
         )

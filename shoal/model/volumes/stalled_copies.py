@@ -6,8 +6,6 @@ from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.volumes.copy_progress import ENDED_SECONDS, CopyKind, RunningCopy
 
-STALLED_COPY = "stalled-copy/"
-"""Begins the ID of that problem."""
 _MAY_KEEP_SERVICES_STOPPED = (
     CopyKind.RESTORE,
     CopyKind.ROLLBACK,

@@ -136,12 +136,13 @@ class LastingWorld(World):
             checks=m.checks,
             operations=m.operations,
             ask_agent=m.env.ask_agent,
+            copies=m.copies,
         )
         return VolumeBackups(tools, context.jobs).reconcile
 
     def _definitions(self, m, context):
         storages = Storages(m.memory, m.sealer, self.outside.storage.opened)
-        tools = ImageTools(m.memory, context.commit, storages, Images(), m.clock)
+        tools = ImageTools(m.memory, context.commit, storages, Images(), m.clock, m.copies)
         return DefinitionBackups(tools, m.sealer).reconcile
 
     @override

@@ -479,6 +479,10 @@ APP_BACKUP_STATUS = Route(
     "GET", "/shoal/v1/apps/{app}/backups/status", DEPLOYER, stream=True, feature="backups"
 )
 """Show the status of an app's backups."""
+RUNNING_COPIES = Route(
+    "GET", "/shoal/v1/copies", DEPLOYER, stream=True, scope=Scope.HANDLER, feature="backups"
+)
+"""List the running backups, restores and moves with their progress; `?app=` selects one app."""
 APP_BACKUP_LIST = Route(
     "GET", "/shoal/v1/apps/{app}/backups", DEPLOYER, stream=True, feature="backups"
 )

@@ -203,7 +203,7 @@ class BackedUpApps:
         self.manager.env.backups.open_volumes = storage.opened
         self.manager.agents.list_no_volumes()
         self.handlers = VolumeBackupHandlers(self.manager.backend)
-        self.now = self.manager.clock.now
+        self.now, self.copies = self.manager.clock.now, self.manager.backend.copies
         self._group = group
         self.leader = group.create_task(self._lead())
 
@@ -221,6 +221,7 @@ class BackedUpApps:
                 checks=manager.checks,
                 operations=manager.operations,
                 ask_agent=self.cluster.answer,
+                copies=self.copies,
             )
             return VolumeBackups(tools, context.jobs).reconcile
 

@@ -134,7 +134,12 @@ class DefinedApps:
 
         def build(context):
             tools = ImageTools(
-                self.memory, context.commit, storages, self.images, manager.clock
+                self.memory,
+                context.commit,
+                storages,
+                self.images,
+                manager.clock,
+                self.apps.copies,
             )
             return DefinitionBackups(tools, manager.sealer).reconcile
 

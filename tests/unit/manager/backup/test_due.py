@@ -17,6 +17,7 @@ from manager.backup.settings.schedule import retime, run_now, set_schedule, taki
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
+from shoal.common.host.running_copies import RunningCopies
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import Unavailable
@@ -87,7 +88,14 @@ class Jobs:
 
         def build(context):
             images = ImageBackups(
-                ImageTools(memory, context.commit, storages, self._images, clock)
+                ImageTools(
+                    memory,
+                    context.commit,
+                    storages,
+                    self._images,
+                    clock,
+                    RunningCopies("manager", clock, None),
+                )
             )
             return ScheduledBackups(memory, context.commit, save, clock, images).reconcile
 

@@ -1,0 +1,64 @@
+"""Copies of data that make no progress: whom they affect, and the ways out."""
+
+from collections.abc import Iterator
+
+from manager.backup.volumes.volume_users import services_using
+from manager.monitoring.problems.hosts import on_host
+from manager.state.view import View
+from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.problems import STALLED_COPY, Action, Problem
+from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.versions import app_of
+from shoal.model.objects import Node
+from shoal.model.volumes.copy_progress import CopyKind, RunningCopy
+
+_CANCELLABLE = (CopyKind.RESTORE, CopyKind.ROLLBACK, CopyKind.UPGRADE)
+_OF_AGENTS = (CopyKind.EXPORT, CopyKind.IMPORT)
+_OF_COMMANDS = (*_OF_AGENTS, CopyKind.MOVE)
+
+
+def stalled_copy(
+    view: View, reporter: Node, reported: HostProblem, copy: RunningCopy
+) -> Iterator[Problem]:
+    """Yield the problem, unless a manager was killed and demoted before it could end it."""
+    if reporter.manager is None and copy.kind not in _OF_AGENTS:
+        return
+    node = next((node for node in view.nodes() if node.name == copy.node), reporter)
+    services = services_using(view, copy.volume) if copy.volume else []
+    if copy.app:
+        services = [s for s in services if app_of(s.spec.labels) == copy.app]
+    yield Problem(
+        id=f"{STALLED_COPY}{copy.app}/{copy.kind.replace(' ', '-')}/{copy.volume}/{node.id}",
+        kind=reported.kind,
+        severity=reported.severity,
+        title=reported.title,
+        reason=reported.reason,
+        since=reported.since,
+        services=tuple(sorted(service.spec.name for service in services)),
+        hosts=(node.name,),
+        actions=tuple(_ways_out(view, node, copy)),
+    )
+
+
+def _ways_out(view: View, node: Node, copy: RunningCopy) -> Iterator[Action]:
+    if copy.replaces_data:
+        pass  # it must finish
+    elif copy.kind in _CANCELLABLE:
+        yield Action(
+            label=f"Cancel the {copy.kind}, and keep the present data",
+            command=app_command("restore", copy.app, ("--cancel",)),
+        )
+    elif copy.kind in _OF_COMMANDS:
+        label = "Interrupt the command with Ctrl-C; its services then start as they were"
+        yield Action(label=label, command="")
+    else:
+        yield Action(
+            label=f"End it now, as an admin: restart Shoal on {node.name}. Its containers keep"
+            " running, and Shoal tries again",
+            command=on_host(view, node, "shoal restart"),
+        )
+    yield Action(
+        label=f"As an admin, look for a disk or network share on {node.name} that does not"
+        " respond",
+        command=on_host(view, node, "shoal doctor"),
+    )
