@@ -48,7 +48,7 @@ class DefinitionRestoreHandlers:
 
     @handles(shoal_routes.DEFINITION_RESTORE_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
-        async def load_and_deploy(restore: DefinitionRestore) -> msgspec.Struct:
+        async def load_and_deploy(restore: DefinitionRestore) -> Struct:
             app = call.parts["app"]
             async with self._backend.copies.running(CopyKind.IMAGE_RESTORE, app=app):
                 return await restore.deploy()
