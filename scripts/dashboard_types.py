@@ -52,6 +52,7 @@ ROOTS = {
     "ingress.api": ("IngressStatus",),
     "ingress.floating_ip": ("FloatingIPStatus",),
     "logs.search": ("LogPage",),
+    "volumes.copy_progress": ("RunningCopy",),
     "mesh_health.report": ("MeshHealth",),
     "api.apps.services": ("Preview", "Source", "SpecVersion"),
 }

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from shoal.cli.apps.json_result import current_result
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
@@ -205,6 +206,7 @@ class RolloutClient:
         async with (
             self.client.stream("POST", route.path(app=self.app), body=request) as chunks,
             aclosing(json_lines(chunks, DeployEvent)) as events,
+            showing_copies(self.client, self.app, display, is_wanted=False) as copies,
         ):
             async for event in events:
                 if event.unconfirmed:
@@ -216,6 +218,8 @@ class RolloutClient:
                 if event.progress is not None:
                     self._note_progress(event.progress)
                     display.update(event.progress)
+                    if event.progress.kind in ("backup", "data") and not event.progress.done:
+                        copies.is_wanted.set()
                 # A stop or restart warns of what it is about to do, so that comes first.
                 if is_downtime(event.notice):
                     current_result().warnings.append(warning_of(event.notice))

@@ -9,6 +9,7 @@ from shoal.cli.apps.app_selection import (
     app_flag,
     selected_app,
 )
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup import files
 from shoal.cli.backup.volume_status import (
     check_definitions,
@@ -117,7 +118,8 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
     )
     with needing_volume_backups(client):
         await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
-    status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
+    async with showing_copies(client, app):
+        status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
     if status.volumes:
         print_volumes(status, filter(is_named, status.volumes))
     print_uncovered(status)

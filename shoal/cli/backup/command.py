@@ -8,6 +8,7 @@ from itertools import pairwise
 
 import msgspec
 
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup import files, image_status, places, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import (
@@ -201,11 +202,12 @@ async def _progress(client: Client) -> BackupStatus:
 
 async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
     status, follower = before, Follower(STATUS_COMMAND)
-    while status.is_due and status.due_at == before.due_at and not status.error:
-        if status.overdue and not before.overdue:
-            break
-        follower.remind("Still backing up the cluster; this goes on if you press Ctrl-C")
-        status = await follower.poll(client.get, BACKUP_STATUS.path(), BackupStatus)
+    async with showing_copies(client):
+        while status.is_due and status.due_at == before.due_at and not status.error:
+            if status.overdue and not before.overdue:
+                break
+            follower.remind("Still backing up the cluster; this goes on if you press Ctrl-C")
+            status = await follower.poll(client.get, BACKUP_STATUS.path(), BackupStatus)
     return _print(status, await volume_schedule.finished_status(client))
 
 

@@ -7,6 +7,7 @@ from shlex import join
 from msgspec import Struct
 from msgspec.structs import replace
 
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
@@ -116,8 +117,9 @@ async def _roll_out(rollout: RolloutClient) -> Verdict:
 async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:
     """Wait for the volumes that needed their services, and print the warnings about them."""
     shown, follower = len(status.steps), Follower("shoal status")
-    while status.state is not RestoreState.DONE:
-        status = await next_status(client, status, follower)
+    async with showing_copies(client, status.app) as copies:
+        while status.state is not RestoreState.DONE:
+            status = await next_status(client, status, follower, copies)
     for step in status.steps[shown:]:
         if parse_cause(step).kind is Why.WARNING:
             print(printable(step))

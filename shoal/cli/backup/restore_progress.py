@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Sequence
 from datetime import datetime
 
+from shoal.cli.apps.progress.cluster_copies import ClusterCopies, showing_copies
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import print_failure
 from shoal.cli.apps.targets import app_status
@@ -50,14 +51,16 @@ async def follow_restore(
     cancel = app_command("restore", status.app, ("--cancel",))
     rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
     follower.hint = f"The restore goes on{rest}. To end it: {cancel}"
-    while True:
-        _print_steps(status.steps[shown:], will_deploy=will_deploy)
-        if len(status.steps) > shown:
-            follower.note_progress()
-        shown = len(status.steps)
-        if status.state is not RestoreState.RUNNING:
-            return status
-        status = await next_status(client, status, follower)
+    async with showing_copies(client, status.app) as copies:
+        while True:
+            if len(status.steps) > shown:
+                copies.clear()
+                _print_steps(status.steps[shown:], will_deploy=will_deploy)
+                follower.note_progress()
+            shown = len(status.steps)
+            if status.state is not RestoreState.RUNNING:
+                return status
+            status = await next_status(client, status, follower, copies)
 
 
 def _print_steps(steps: Sequence[str], *, will_deploy: bool) -> None:
@@ -75,11 +78,12 @@ async def poll_restore(
 
 
 async def next_status(
-    client: Client, before: RestoreStatus, follower: Follower
+    client: Client, before: RestoreStatus, follower: Follower, copies: ClusterCopies
 ) -> RestoreStatus:
     follower.remind(f"Still restoring {before.app}")
     status = await poll_restore(client, before, follower)
     if status.state is RestoreState.FAILED:
+        copies.clear()
         _print_steps(status.steps[len(before.steps) :], will_deploy=True)
         await _print_failures(client, status)
         is_cancelled = parse_cause(status.error).kind is Why.RESTORE_CANCELLED

@@ -3,6 +3,7 @@
 import argparse
 import sys
 
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_app
 from shoal.cli.backup.volume_status import STATUS_COMMAND, duration_text
 from shoal.cli.client.api import Client, UnknownRoute
@@ -39,7 +40,8 @@ async def _test(client: Client, arguments: argparse.Namespace) -> int:
         raise FailedPrecondition(
             f"restore tests need Shoal 0.4: upgrade {client.url}"
         ) from error
-    volumes = await _wait(client, app, request)
+    async with showing_copies(client, app):
+        volumes = await _wait(client, app, request)
     for volume in volumes:
         print(printable(f"{volume.volume} on {volume.node}: {_result(volume)}"))
     sys.stdout.flush()

@@ -7,6 +7,7 @@ import sys
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import app_name
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup.volume_status import (
     STATUS_COMMAND,
     needing_volume_backups,
@@ -151,4 +152,5 @@ async def finished_status(client: Client) -> VolumeBackupStatus | None:
     status = await Follower(STATUS_COMMAND).ask(cluster_status, client)
     if status is None or status.selection is None:
         return status
-    return await wait_for_backups(client, VOLUME_BACKUPS_STATUS.path())
+    async with showing_copies(client):
+        return await wait_for_backups(client, VOLUME_BACKUPS_STATUS.path())

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 
+from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
@@ -77,7 +78,10 @@ class RecreatedApps:
         waiting -= self._without_definition.keys()
         self._held = {*waiting, *self._without_definition}
         await self._start()
-        async with asyncio.TaskGroup() as group:
+        async with (
+            showing_copies(self._client, display=self._display),
+            asyncio.TaskGroup() as group,
+        ):
             tasks: list[asyncio.Task[None]] = []
             # The leader fetches the images by itself, and reports a failure.
             while waiting or not all(task.done() for task in tasks):

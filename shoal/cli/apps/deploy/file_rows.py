@@ -33,6 +33,9 @@ class FileRows:
         for row in rows:
             self._display.update(row)
 
+    def discard(self, kind: str, name: str) -> None:
+        self._display.discard(kind, name)
+
     def output(self, name: str, line: str) -> None:
         self._display.output(name, line)
 

@@ -1,7 +1,7 @@
 """Shows a copy's bytes, rate and time left: as a bar on a terminal, otherwise as rare lines."""
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 from shoal.cli.apps.progress.display import Display, PlainDisplay, open_display
@@ -9,7 +9,7 @@ from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.formats.units import format_size, go_duration
-from shoal.model.volumes.copy_progress import CopyProgress
+from shoal.model.volumes.copy_progress import STALLED_SECONDS, CopyMeter, CopyProgress
 
 _TICK_SECONDS = 0.5
 _FIRST_LINE_SECONDS, _LINE_SECONDS = 5.0, 30.0
@@ -23,10 +23,14 @@ def progress_text(progress: CopyProgress) -> str:
     '1.0 GB of 3.0 GB, 20.0 MB/s, 1m40s left'
     >>> progress_text(CopyProgress(done=1500))
     '1.5 kB, 0 B/s'
+    >>> progress_text(CopyProgress(done=1500, idle_seconds=70))
+    '1.5 kB, no progress for 1m10s'
     """
     text = format_size(progress.done)
     if progress.total and progress.fraction is not None:
         text += f" of {format_size(progress.total)}"
+    if progress.idle_seconds >= STALLED_SECONDS:
+        return f"{text}, no progress for {go_duration(round(progress.idle_seconds))}"
     text += f", {format_size(round(progress.rate))}/s"
     if seconds := progress.seconds_left:
         rounded = go_duration(max(round(seconds), 1))
@@ -41,9 +45,13 @@ def _bar(progress: CopyProgress) -> str:
 
 
 class CopyRow:
-    """One copy in a display. `title` begins its lines, as in `Copying /uploads`."""
+    """One copy in a display. `title` begins its lines, as in `Copying /uploads`.
 
-    def __init__(self, display: Display, title: str, began: float) -> None:
+    `name` tells its bar from others.
+    """
+
+    def __init__(self, display: Display, title: str, began: float, name: str = "") -> None:
+        self._name = name
         self._display = display
         self._title = title
         self._line_at = began + _FIRST_LINE_SECONDS
@@ -59,8 +67,11 @@ class CopyRow:
         if not isinstance(self._display, PlainDisplay):
             self._draw("Done", format_size(progress.done), done=True)
 
+    def discard(self) -> None:
+        self._display.discard("copy", self._name)
+
     def _draw(self, state: str, detail: str, *, done: bool = False) -> None:
-        row = Progress(kind="copy", name="", state=state, detail=detail, done=done)
+        row = Progress(kind="copy", name=self._name, state=state, detail=detail, done=done)
         self._display.update(row)
 
 
@@ -93,3 +104,14 @@ def showing_copy(title: str, progress_at: Callable[[float], CopyProgress]) -> It
             timer.cancel()
         if row is not None:
             row.finish(progress_at(monotonic()))
+
+
+async def shown_stream(
+    title: str, chunks: AsyncIterable[bytes], total: int | None = None
+) -> AsyncGenerator[bytes, None]:
+    """Pass on a stream, and show it as a copy until it ends or is closed."""
+    meter = CopyMeter(total)
+    with showing_copy(title, meter.progress):
+        async for chunk in chunks:
+            meter.add(len(chunk))
+            yield chunk

@@ -19,6 +19,9 @@ class Display(Protocol):
 
     def update(self, progress: Progress) -> None: ...
 
+    def discard(self, kind: str, name: str) -> None:
+        """Remove a row whose result is reported elsewhere."""
+
     def output(self, name: str, line: str) -> None:
         """Show a line of build output."""
 
@@ -85,6 +88,9 @@ class PlainDisplay:
             return
         self._last[key] = progress, now
         say(f" {subject(progress)}  {progress.state}  {progress.detail}")
+
+    def discard(self, kind: str, name: str) -> None:
+        self._last.pop((kind, name), None)
 
     def output(self, name: str, line: str) -> None:
         say(f"   {name} | {line}")

@@ -48,6 +48,9 @@ class TerminalDisplay:
             self._rows[key] = _Row(progress, before.began if before else now, now)
             self._output.clear()
 
+    def discard(self, kind: str, name: str) -> None:
+        self._rows.pop((kind, name), None)
+
     def output(self, name: str, line: str) -> None:
         self._output.append(f"     {name} | {line}")
 

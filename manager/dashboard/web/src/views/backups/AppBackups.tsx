@@ -10,6 +10,7 @@ import { ActionButton, Ago, Badge, Card, type Column, Loaded, Notice, Table } fr
 import { BackupFiles } from "./BackupFiles";
 import { RestoreDialog } from "./RestoreDialog";
 import { RestoreProgress, useRestore } from "./RestoreProgress";
+import { RunningCopies } from "./RunningCopies";
 import { useVolumeBackups, VolumeStates } from "./VolumeStates";
 
 export default function AppBackups({ name }: { name: string }) {
@@ -88,6 +89,7 @@ export default function AppBackups({ name }: { name: string }) {
   );
   return (
     <>
+      <RunningCopies app={name} />
       <RestoreProgress restore={restore} />
       <Card
         title="Volumes"

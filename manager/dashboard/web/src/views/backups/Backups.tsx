@@ -21,6 +21,7 @@ import {
   textOf,
 } from "@/ui";
 import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
+import { RunningCopies } from "./RunningCopies";
 import { StorageFields, storageOf } from "./storage";
 import { TakeOver } from "./TakeOver";
 import { useVolumeBackups, VolumeStates } from "./VolumeStates";
@@ -47,6 +48,7 @@ export default function Backups() {
   return (
     <Page title="Backups">
       <TakeOver reload={reload} />
+      <RunningCopies />
       <Loaded from={status}>
         {(data) => <Schedule status={data} selection={selection} reload={reload} />}
       </Loaded>
