@@ -34,7 +34,9 @@ from manager.images.hosts import Copy
 from manager.images.transfer import ImageTransfer
 from manager.monitoring.problems.image_backups import image_backup_problems
 from manager.store.commit import Commit
+from shoal.common.aio.copy_watch import IdleLimits
 from shoal.common.clock import SystemClock
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.running_copies import RunningCopies
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Create, Update
@@ -42,6 +44,7 @@ from shoal.model.cluster_backups import Credentials, Destination, ScheduleReques
 from shoal.model.stack_labels import APP_LABEL
 from tests.builders import at, make_node, make_service, make_spec
 from tests.integration.s3_server import KEYS, PREFIX, s3_server
+from tests.polling import until
 from tests.tools import tool
 from tests.unit.manager.api.manager_api import CLUSTER, Manager, running_manager
 
@@ -438,3 +441,28 @@ async def test_image_of_a_slow_node_is_not_loaded_again(tmp_path: Path, monkeypa
         node.silent_queries = 2
         await cluster.recover()
         assert (node.silent_queries, node.loads) == (0, 0)
+
+
+@pytest.mark.release
+async def test_hung_restic_is_reported_and_ended_and_the_cluster_is_backed_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The real restic waits for its input, and keeps its timers and connections."""
+    async with running(tmp_path) as cluster:
+        problems = HostProblems(tmp_path / "run")
+        copies = RunningCopies("manager", cluster.clock, problems, IdleLimits(3, 6))
+        cluster.backups._images = ImageBackups(replace(cluster.tools, copies=copies))
+        await cluster.deploy(cluster.node.build(b"a program"))
+
+        async def hanging_archive(*_):
+            yield bytes(1000)
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr(ImageTransfer, "archive", hanging_archive)
+        async with asyncio.TaskGroup() as group:
+            backup = group.create_task(cluster.back_up())
+            (problem,) = await until(problems.all, bool, seconds=60, pause=0.1)
+        assert problem.title == "The backup of images makes no progress"
+        assert "without progress" in backup.result().error
+        assert (problems.all(), cluster.count("apps/*/snapshots/*")) == ((), 0)
+        assert cluster.count("apps/*/locks/*") == 0

@@ -22,6 +22,7 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put
+from shoal.common.aio.copy_watch import unmeasured
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import (
     BackupRequest,
@@ -77,6 +78,7 @@ class Disks:
         self.contents: dict[tuple[str, str], str] = {}
         self.created_at = {}
         self.failing: set[str] = set()
+        self.hanging: set[str] = set()  # volumes, or `swap`
         self.running: list[str] = []
         self.most_running = 0
         self.seconds = JOB_SECONDS
@@ -121,13 +123,21 @@ class Disks:
     async def create(self, node, _hostname, volume, _labels):
         await self.put(node, volume, self.contents.get((node, volume), ""))
 
+    async def _hang(self, name) -> None:
+        if name in self.hanging:
+            await until(
+                lambda: name in self.hanging, lambda hangs: not hangs, seconds=None, pause=5
+            )
+
     async def _work(self, volume) -> None:
         assert volume not in self.running
         self.running.append(volume)
         self.begun.append(volume)
         self.most_running = max(self.most_running, len(self.running))
         try:
-            await asyncio.sleep(self.seconds_of.get(volume, self.seconds))
+            await self._hang(volume)
+            with unmeasured():  # a real node reports its progress
+                await asyncio.sleep(self.seconds_of.get(volume, self.seconds))
         finally:
             self.running.remove(volume)
         if volume in self.errors:
@@ -171,7 +181,9 @@ class Disks:
         del node, writers
         self.testing.append(volume)
         try:
-            await asyncio.sleep(self.test_seconds)
+            await self._hang(volume)
+            with unmeasured():
+                await asyncio.sleep(self.test_seconds)
         finally:
             self.testing.remove(volume)
         self.tests.append(repository.saved[snapshot.id][1])
@@ -185,6 +197,7 @@ class Disks:
 
         async def swap() -> None:
             assert not users_of(self._manager.memory, (volume,), node)
+            await self._hang("swap")
             await asyncio.sleep(1)
             await self.put(node, volume, repository.saved[snapshot][1])
 
