@@ -16,8 +16,8 @@ from shoal.common.clock import Clock
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.problems import STALLED_COPY
+from shoal.model.problems.stalled_copies import stall_problem
 from shoal.model.volumes.copy_progress import CopyKind, RunningCopy
-from shoal.model.volumes.stalled_copies import stall_problem
 
 
 class RunningCopies:

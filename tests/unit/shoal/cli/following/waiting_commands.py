@@ -131,6 +131,7 @@ VERDICT = Verdict(succeeded=True, changed=True, summary="Done", status=SHOP, is_
 ROLLOUT = Lines([DeployEvent(notice="begun", is_stored=True), DeployEvent(verdict=VERDICT)])
 UNVERIFIED = Lines([ROLLOUT[0], DeployEvent(verdict=replace(VERDICT, is_verified=False))])
 ANY_COMMAND = {
+    api.RUNNING_COPIES: [],
     api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release="0.5.0"),
     api.APP_INSPECT: SHOP,
     api.APP_LIST: [SHOP],
