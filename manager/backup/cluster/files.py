@@ -1,6 +1,5 @@
 """Creates backup files and prunes old scheduled ones at their destination."""
 
-import errno
 from collections.abc import AsyncIterator, Container
 from datetime import datetime
 
@@ -15,6 +14,7 @@ from manager.store.kv import KV
 from shoal.common.backup.encryption import encrypt
 from shoal.common.backup.file_names import file_name, prefix_of, times_of
 from shoal.common.backup.storage import Storage, open_storage
+from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.known_directories import KnownDirectory
@@ -71,9 +71,8 @@ class BackupFiles:
 
             try:
                 await storage.write(name, self.content(credentials.passphrase))
-            except FailedPrecondition as error:
-                if getattr(error.__cause__, "errno", None) in (errno.ENOSPC, errno.EDQUOT):
-                    await prune(schedule.spec.keep)  # a lower `keep` makes room for the retry
+            except StorageFull:
+                await prune(schedule.spec.keep)  # a lower `keep` makes room for the retry
                 raise
             await prune(schedule.spec.keep - 1)
         return f"{destination.location.rstrip('/')}/{name}"

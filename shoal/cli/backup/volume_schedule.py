@@ -15,7 +15,7 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument, ask, confirm_deletion, has_terminal
+from shoal.cli.confirmation import add_yes_argument, confirm_deletion, has_terminal, is_wanted
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -86,10 +86,8 @@ async def offer(client: Client, arguments: argparse.Namespace) -> None:
         return
     if (status := await cluster_status(client)) is None or status.selection is not None:
         return
-    lines, answer = ["Without --volumes, this schedule saves no app's data."], None
-    while answer not in ("", "y", "yes", "n", "no"):
-        answer = (await ask(lines, "Also back up the volumes of all apps? [Y/n] ")).lower()
-    if answer not in ("n", "no"):
+    lines = ["Without --volumes, this schedule saves no app's data."]
+    if await is_wanted(lines, "Also back up the volumes of all apps?"):
         arguments.volumes = []
 
 

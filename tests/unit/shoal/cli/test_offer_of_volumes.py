@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from shoal.cli import confirmation
 from shoal.cli.backup import command, volume_schedule
 
 
@@ -24,7 +25,7 @@ async def test_only_an_answer_adds_the_volumes(monkeypatch, words, answers, volu
     command.add_arguments(parser := argparse.ArgumentParser())
     arguments = parser.parse_args(["schedule", "@daily", "--to", "/b", *words])
     monkeypatch.setattr(volume_schedule, "has_terminal", lambda: answers is not None)
-    monkeypatch.setattr(volume_schedule, "ask", ask := AsyncMock(side_effect=answers))
+    monkeypatch.setattr(confirmation, "ask", ask := AsyncMock(side_effect=answers))
     client = SimpleNamespace(get=AsyncMock(return_value=SimpleNamespace(selection=None)))
 
     await volume_schedule.offer(client, arguments)
