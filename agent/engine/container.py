@@ -60,6 +60,7 @@ class Container:
         self.lock = asyncio.Lock()  # held during start, exit and removal
         self.health: Health | None = None
         self.health_trial: Trial | None = None
+        self.closed_port = 0  # its task began to run although no routed port was open
         self.probe_outage = ProbeOutage()
         self._unmonitored_run: datetime | None = None
         self.delays: dict[str, str] = {}

@@ -72,7 +72,7 @@ def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem
             or problem.kind is ProblemKind.QUORUM_LOST
             or problem.id == NO_QUORUM
         ):
-            kept.append(problem)
+            kept.append(replace(problem, apps=tuple(a for a in problem.apps if a in apps)))
     return tuple(kept)
 
 

@@ -18,6 +18,7 @@ from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.service_steps import ServiceSteps
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
@@ -145,10 +146,11 @@ def _lost_reply(view: View, service: Service, node: Node) -> str:
     for network in filter(None, (view.network(NetworkID(a.target)) for a in attachments)):
         subnets = (network_of(pool.subnet) for pool in network.pools)
         if parent_of(network.spec) and any(ip_address(node.addr) in s for s in subnets):
+            restart = ServiceSteps(view, service.spec).restart().command
             return (
                 f"no response. Clients on {network.name} reach the service at its own IP"
                 " address there. They reach its published ports only if its task has started"
-                f" on Shoal 0.6 or later: `docker service update --force {service.spec.name}`"
+                f" on Shoal 0.6 or later: `{restart}`"
             )
     return ""
 

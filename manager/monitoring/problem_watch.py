@@ -22,6 +22,7 @@ from manager.monitoring.other_managers import ask_other_managers
 from manager.monitoring.partial_apps import PartialApps
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, OtherManagers
+from manager.monitoring.problems.readers import with_roles
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.operations.operations import Operations
@@ -37,6 +38,7 @@ from shoal.model.ids import ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
+from shoal.model.spec.service import ServiceSpec
 
 _MANY_SUSPECTS = 50
 _GIT_LINES = 20
@@ -197,12 +199,16 @@ class ProblemWatch:
 
     def _diagnosed(self, suspects: Sequence[Standing], facts: Facts) -> tuple[Problem, ...]:
         """Return the problems, without stored values: viewers and alert channels get them."""
-        problems = diagnose(self._view, suspects, facts)
+        found = diagnose(self._view, suspects, facts)
+        problems = tuple(with_roles(self._view, one, self._is_privileged) for one in found)
         if not any(problem.task_id or problem.id.startswith(OF_GIT) for problem in problems):
             return problems
         from manager.apps.message_masking import masked_problem  # not needed by an idle manager
 
         return tuple(masked_problem(self._view, self._operations.sealer, p) for p in problems)
+
+    def _is_privileged(self, spec: ServiceSpec) -> bool:
+        return bool(self._operations.checks.known_privileges(self._view, spec))
 
     def _git_logs(self) -> dict[str, tuple[str, ...]]:
         """Return the last lines of failed deploys from git, by app. Viewers may read none."""

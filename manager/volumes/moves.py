@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.operations.lookup import find_node
 from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
-from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
+from manager.orchestration.scheduler.path_pins import leave_step, pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import (
     awaited_volumes,
@@ -236,8 +236,8 @@ def _check_host_paths(view: View, task: Task, target: Node) -> None:
             raise FailedPrecondition(
                 f"service {spec.name} is pinned by the host path {pin.path}, which this command"
                 f" does not copy. Scale it to 0, copy that path to {target.name} (rsync -a)"
-                " and move the volumes; before you scale it up, run:"
-                f" {leave_command(spec, pin)}"
+                " and move the volumes; before you scale it up,"
+                f" {leave_step(view, spec, pin).clause}"
             )
 
 

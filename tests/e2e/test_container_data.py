@@ -74,7 +74,7 @@ def test_steps_of_the_warning_keep_the_database(notes):
     assert said.index(FILE) < said.index("Stopped")
     assert notes.warnings()
     notes.run("sh", "-c", copy["Command"])
-    assert "./web-data:/app/data" in deploy["Label"]
+    assert "./web-data:/app/data" in deploy["Note"]
     mount = "    volumes: [./web-data:/app/data]\n"
     (notes.folder / "compose.yaml").write_text(COMPOSE + mount)
     notes.shoal("deploy")

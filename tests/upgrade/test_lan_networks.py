@@ -54,7 +54,7 @@ def test_unchanged_project_keeps_its_containers(cluster: Cluster, tmp_path: Path
         assert said in output
     assert cluster.get("w1", 18484).strip() == "hello"
 
-    assert f"`docker service update --force {APP}_dns`" in output
+    assert f"`shoal app restart {APP}/dns`" in output
     cluster.docker("m1", "service", "update", "--force", "-q", f"{APP}_dns")
     assert cluster.get("w1", 18480).strip() == "hello"
     routes = cluster.docker("w1", "exec", container_of(cluster, "w1", f"{APP}_dns"), "ip", "r")

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from aiohttp import web
 from msgspec.structs import replace
 
+from agent.api.monitoring.wrong_ports import wrong_ports
 from agent.audit.host_log import HostLog
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
@@ -69,6 +70,7 @@ def add_usage_route(
             unreachable_nodes=peers.unreachable,
             lossy_nodes=peers.quality.lossy,
             large_packets_lost=peers.quality.dropping_large,
+            wrong_ports=tuple(wrong_ports(engine.registry)),
             ingress=probes.ingress.report,
             failing_log_servers=engine.log_forwarding.failing_servers(),
             problems=tuple(problem for problem in problems.all() if problem.id != covered),

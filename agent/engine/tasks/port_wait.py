@@ -140,6 +140,7 @@ class PortWait:
             cause, is_late=is_late, in_update=routed.in_update, is_checked=is_checked
         ):
             return False
+        container.closed_port = 0 if self._accepted or routed.host_address else port
         _log.warning("task runs with a closed port", container=container.id, reason=message)
         return True
 

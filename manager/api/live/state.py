@@ -19,6 +19,7 @@ from manager.api.live.snapshot import Picture, difference, snapshot, take_pictur
 from manager.monitoring.checklist import checklist
 from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
 from manager.monitoring.problem_watch import ProblemWatch
+from manager.monitoring.problems.readers import for_reader
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
@@ -26,6 +27,7 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
 from shoal.common.engine_http.router import handles
+from shoal.model.access.api import Role
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
 from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.versions import app_of
@@ -48,7 +50,11 @@ class StateHandlers:
 
     @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
-        return call.json(await _new_watch(self._backend).current())
+        problems, caller = await _new_watch(self._backend).current(), current_caller()
+        if not caller.is_limited:
+            return call.json(problems)
+        role = Role.VIEWER if caller.is_viewer else Role.DEPLOYER
+        return call.json([for_reader(problem, role) for problem in problems])
 
     @handles(shoal_routes.CHECKLIST)
     async def checklist(self, call: Call) -> web.StreamResponse:

@@ -60,6 +60,12 @@ class History(Struct, frozen=True, kw_only=True):
     def current_number(self) -> int:
         return version.number if (version := self.current) is not None else 0
 
+    @property
+    def running_number(self) -> int:
+        """The current version; in a partly updated app, the newest one that a service has."""
+        holders = filter(None, map(self.holder, self.live.values()))
+        return self.current_number or max((version.number for version in holders), default=0)
+
     def numbered(self, number: int) -> AppVersion | None:
         return next((version for version in self.versions if version.number == number), None)
 

@@ -108,5 +108,5 @@ def _login_notices(before: Service, spec: ServiceSpec) -> Iterator[str]:
     if before.registry_auth and image_registry(before.spec) != registry:
         yield (
             f"services.{short_name(spec)}.image: the service's stored registry login is not"
-            f" for {registry}; `docker service update --with-registry-auth` replaces it"
+            f" for {registry}; a deploy with your login for that registry replaces it"
         )

@@ -9,7 +9,11 @@ from typing_extensions import override
 from manager.apps.api_views.app import service_status
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
-from manager.apps.rollout.reporting.results import after_server_errors, server_error_summary
+from manager.apps.rollout.reporting.results import (
+    after_server_errors,
+    server_error_summary,
+    unanswered_summary,
+)
 from manager.apps.services.alarm import Alarm
 from manager.ingress.status import ingress_status
 from manager.operations.operations import Operations
@@ -30,7 +34,6 @@ from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.common.deploy_checks.verification import (
     await_answers,
     prepare_routing,
-    unanswered_summary,
     unchecked_summary,
 )
 from shoal.model.api.apps.deploys import Progress, ServiceFailure, ServiceStatus
@@ -246,7 +249,7 @@ class ResponseCheck(LocalCluster):
                 result, succeeded=False, summary=server_error_summary(view, rollout, names)
             )
         elif self.unanswered:
-            summary = unanswered_summary(rollout.app, rollout.app_version)
+            summary = unanswered_summary(view, rollout)
             result = replace(result, succeeded=False, summary=summary)
         elif self.obstacle:
             summary = unchecked_summary(rollout.app, self.obstacle)

@@ -6,7 +6,7 @@ from shlex import quote
 from manager.apps.services.service_risks import adopted_paths, migration_risks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.app_nodes import live_tasks
-from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
+from manager.orchestration.scheduler.path_pins import leave_step, pinned_node, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import (
     has_running_peer,
@@ -17,6 +17,7 @@ from manager.orchestration.scheduler.volume_groups import move_command, moving_t
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.state.member_groups import group_of
+from manager.state.service_steps import ServiceSteps
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from manager.volumes.replication.status import why_no_failover
@@ -131,14 +132,14 @@ def _how_to_move(view: View, volumes: tuple[str, ...], node: Node, target: str) 
     if not pinned:
         return f"To keep it running, first run: {move}"
     paths = sorted({pin.path for pins in pinned.values() for pin in pins})
-    stop = " ".join(f"{name}=0" for name in pinned)
-    leave = " && ".join(
-        leave_command(specs[name], pins[0], target) for name, pins in pinned.items()
+    stop = " && ".join(ServiceSteps(view, specs[name]).stop().command for name in pinned)
+    leave = "; ".join(
+        leave_step(view, specs[name], pins[0], target).clause for name, pins in pinned.items()
     )
     return (
-        f"To run it elsewhere, first run `docker service scale {stop}`,"
-        f" copy {' and '.join(paths)} to the same path on {target} (rsync -a), run `{move} &&"
-        f" {leave}`, and scale up again"
+        f"To run it elsewhere, first run `{stop}`,"
+        f" copy {' and '.join(paths)} to the same path on {target} (rsync -a), and run"
+        f" `{move}`. Then {leave}"
     )
 
 
@@ -162,7 +163,7 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
         yield (
             f"it stops until {host} is active again, because its host path {pins[0].path} is"
             " there. To run it elsewhere, then copy the data to the same path on another node"
-            f" and run: {leave_command(service.spec, pins[0])}"
+            f" and {leave_step(view, service.spec, pins[0]).clause}"
         )
         return
     left = [f"volume {volume}" for volume in volumes]

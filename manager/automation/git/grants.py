@@ -192,6 +192,6 @@ def _still_used(
             if UPDATE_SCHEDULE in service.spec.labels:
                 yield (
                     f"Service {name} still gets new images on a schedule, so whoever can push"
-                    " its tag keeps that access. To end the schedule, run `docker service"
-                    f" update --label-rm {UPDATE_SCHEDULE} {service.spec.name}`."
+                    " its tag keeps that access. To end the schedule, remove it from the"
+                    " Compose file, and deploy again."
                 )

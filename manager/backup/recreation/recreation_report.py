@@ -129,7 +129,7 @@ def _lacked_data(view: View, task: Task) -> str:
         return ""
     return (
         f"it waits for the data of {', '.join(lacked)}. As a last resort, start it without that"
-        f" data: `{hosts.advice(task, required).abandon}`"
+        f" data: {hosts.advice(task, required).abandon.clause}"
     )
 
 

@@ -106,7 +106,7 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
         hosts=tuple(map(printable, alert.hosts)),
         exit_code=problem.exit_code if problem else None,
         logs=tuple(printable(line[:_LINE_LENGTH]) for line in logs),
-        advice=tuple(printable(f"{action.label}: {action.command}") for action in actions),
+        advice=tuple(printable(line) for action in actions for line in action.lines),
         since=alert.created_at,
         resolved_at=alert.resolved_at,
         link=f"{dashboard_url(view, me)}/#/alerts?id={alert.name}",

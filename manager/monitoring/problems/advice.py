@@ -4,24 +4,29 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from shlex import quote
 
-from msgspec.structs import replace
-
 from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
+from manager.monitoring.problems.ways_back import RECENT
 from manager.orchestration.restarts.unhealthy_members import is_member
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks, constraints_of
 from manager.orchestration.tasks.readiness import PAUSED, update_state
+from manager.state.service_steps import CONSTRAINTS, addition, setting
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
 from shoal.model.api.apps.services import successor_name
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.routes.shoal_routes import NODE_SET_AVAILABILITY
-from shoal.model.apps.settings import AppSettings, secret_name
-from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
+from shoal.model.defaults import (
+    Mode,
+    endpoint_of,
+    image_registry,
+    is_job,
+    job_schedule,
+    mode_of,
+)
 from shoal.model.objects import Node, Service, Task
 from shoal.model.services.constraints import first_unmet
 from shoal.model.services.resources import reservations_of
@@ -29,8 +34,11 @@ from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
 
 ADD_HOST = Action(label="Add a node", command="shoal node add USER@HOST", link="/hosts?add=1")
-_RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
+_RESERVATIONS = {
+    "memory": "deploy.resources.reservations.memory",
+    "cpu": "deploy.resources.reservations.cpus",
+}
 _LEAST_MIB = 6
 """The smallest memory reservation that a spec accepts, in MiB."""
 
@@ -39,16 +47,16 @@ def advice(
     view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
 ) -> tuple[Action, ...]:
     """Suggest fixes for services with one cause; `task` is an example from the first."""
-    make, first = (
-        ServiceActions([standing.service.spec.name for standing in standings]),
-        standings[0],
-    )
+    make = ServiceActions(view, [standing.service.spec for standing in standings])
+    first = standings[0]
     if cause.kind is ProblemKind.ROLLED_BACK:
-        return make.edit(), make.resume("Dismiss")
+        return make.edit(), make.dismiss()
     own = list(islice(_against(view, first, cause, task, make), 2))
-    if all(_follows_update(standing.service, task) for standing in standings):
-        # A rollback does not fix a rejected password.
-        own.insert(cause.kind is ProblemKind.REGISTRY_LOGIN, make.roll_back())
+    if not make.has_app and all(_follows_update(one.service, task) for one in standings):
+        # A rollback fixes neither a rejected password nor a drained node.
+        is_waiting = cause.kind in (ProblemKind.NO_HOST, ProblemKind.NO_ROOM)
+        is_second = is_waiting and any(_activations(view, first.service, task))
+        own.insert(is_second or cause.kind is ProblemKind.REGISTRY_LOGIN, make.roll_back())
     return tuple(own[:2])
 
 
@@ -60,7 +68,7 @@ def _follows_update(service: Service, task: Task | None) -> bool:
         has_failed_update = service.update is not None and task.id in service.update.failed
         return has_failed_update and status.state is UpdateState.PAUSED
     if status.state is UpdateState.COMPLETED and task is not None:
-        return (task.created_at - status.started_at).total_seconds() < _RECENT_SECONDS
+        return task.created_at - status.started_at < RECENT
     return status.state in (UpdateState.UPDATING, UpdateState.PAUSED)
 
 
@@ -86,7 +94,9 @@ def _against(
         case ProblemKind.NO_HOST:
             yield from _activations(view, service, task)
             yield from volume_actions(view, task)
-            yield make.edit("Edit the placement", "--constraint-rm CONSTRAINT")
+            yield make.edit(
+                "Edit the placement", ["--constraint-rm", "CONSTRAINT"], setting(CONSTRAINTS)
+            )
         case ProblemKind.ROLLOUT_STUCK | ProblemKind.BELOW_REPLICAS:
             yield from _against_delay(service, cause, make)
         case _:
@@ -95,7 +105,7 @@ def _against(
 
 def _against_delay(service: Service, cause: Cause, make: ServiceActions) -> Iterator[Action]:
     if update_state(service) in PAUSED:
-        yield make.resume("Resume")
+        yield make.resume()
     else:
         yield make.change_image(cause.subject) if cause.subject else make.edit()
         yield make.tasks()
@@ -112,18 +122,11 @@ def _against_failure(
     )
     if cause.kind is ProblemKind.WRONG_SECRET and cause.subject in secrets:
         successor = successor_name(cause.subject, {secret.name for secret in view.secrets()})
-        action, app = (
-            make.replace_secret(secrets[cause.subject], successor),
-            app_of(standing.service.spec.labels),
-        )
-        key = cause.subject.removeprefix(secret_name(app, ""))
-        if key != cause.subject and view.keyed(AppSettings, app) is not None:
-            action = replace(
-                action, command=f"shoal secret set {quote(key)} --app {quote(app)}"
-            )
-        yield action
+        yield make.replace_secret(secrets[cause.subject], successor)
     elif cause.kind is ProblemKind.WRONG_SECRET:
-        yield make.edit("Add the secret", "--secret-add SECRET")
+        yield make.edit(
+            "Add the secret", ["--secret-add", "SECRET"], addition("secrets", "SECRET")
+        )
     elif task is not None and is_unhealthy(task):
         yield from _against_unhealthy(view, task, make)
     elif cause.kind is ProblemKind.UNHEALTHY:
@@ -132,8 +135,8 @@ def _against_failure(
         yield raise_memory_limit(make, limit)
     else:
         yield make.edit()
-    if standing.tasks.given_up:
-        yield make.restart()
+    if standing.tasks.given_up and not (make.has_app and job_schedule(standing.service.spec)):
+        yield make.start()
     yield make.tasks() if cause.kind is ProblemKind.CANNOT_START else make.logs()
 
 
@@ -141,17 +144,18 @@ def _against_unhealthy(view: View, task: Task, make: ServiceActions) -> Iterator
     """Advise on a task that keeps running. A member or a job may be sound, and must go on."""
     if not (is_job(task.service_spec) or is_member(view, task)):
         was_healthy = task.status.state is TaskState.RUNNING
-        yield make.restart("Restart") if was_healthy else make.edit_health_check()
+        yield make.restart() if was_healthy else make.edit_health_check()
 
 
 def raise_memory_limit(make: ServiceActions, limit: int) -> Action:
     more = Input(name="LimitMemory", label="Memory limit", value=f"{2 * limit // _MIB}M")
-    return make.change("Raise the limit", f"--limit-memory {more.value}", more)
+    edit = setting("deploy.resources.limits.memory", more.value)
+    return make.change("Raise the limit", ["--limit-memory", more.value], [edit], more)
 
 
 def other_port(view: View, service: Service, taken: int) -> Action:
     """Return an action that moves a published port to the next unused one."""
-    make = ServiceActions([service.spec.name])
+    make = ServiceActions(view, [service.spec])
     used = {port.published_port for other in view.services() for port in other.endpoint.ports}
     used |= {port.port for node in view.nodes() for port in node.taken_ports}
     candidates = chain(range(taken + 1, 1 << 16), range(1024, taken))
@@ -159,7 +163,8 @@ def other_port(view: View, service: Service, taken: int) -> Action:
     for port in endpoint_of(service.spec).ports:
         if port.published_port == taken:
             return make.move_port(port, free)
-    return make.edit("Edit the ports", "--publish-rm PORT --publish-add PORT")
+    flags = ["--publish-rm", "PORT", "--publish-add", "PORT"]
+    return make.edit("Edit the ports", flags, setting("ports"))
 
 
 def would_take(node: Node, service: Service, task: Task | None) -> bool:
@@ -221,8 +226,9 @@ def _smaller_reservation(
     if (share := _share(wanted.nano_cpus, cpus, count)) < wanted.nano_cpus:
         value = f"{share // _CENTI_CPU / 100:g}"
         inputs["cpu"] = Input(name="ReserveCpu", label="CPUs for each task", value=value)
-    flags = " ".join(f"--reserve-{kind} {field.value}" for kind, field in inputs.items())
-    yield make.change("Reserve less", flags, *inputs.values()) if inputs else make.edit()
+    flags = [word for kind, one in inputs.items() for word in (f"--reserve-{kind}", one.value)]
+    edits = [setting(_RESERVATIONS[kind], one.value) for kind, one in inputs.items()]
+    yield make.change("Reserve less", flags, edits, *inputs.values()) if inputs else make.edit()
 
 
 def _share(wanted: int, free: Sequence[int], tasks: int) -> int:

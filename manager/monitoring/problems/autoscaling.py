@@ -6,6 +6,7 @@ from datetime import timedelta
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
+from manager.state.service_steps import setting
 from manager.state.view import View, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.autoscaling.records import ServiceScale
@@ -27,7 +28,8 @@ def services_at_max(view: View, facts: Facts, troubled: Container[str]) -> Itera
             continue
         if facts.now - record.updated_at < AT_MAX:
             continue
-        name, make = service.spec.name, ServiceActions([service.spec.name])
+        name, make = service.spec.name, ServiceActions(view, [service.spec])
+        flags, edit = ["--label-add", f"{SCALE_LABEL}=SETTINGS"], setting(f"{SCALE_KEY}.max")
         yield Problem(
             id=f"scale/{name}",
             kind=ProblemKind.AT_MAX_REPLICAS,
@@ -39,5 +41,5 @@ def services_at_max(view: View, facts: Facts, troubled: Container[str]) -> Itera
             ),
             since=record.updated_at,
             services=(name,),
-            actions=(make.edit("Raise the maximum", f"--label-add {SCALE_LABEL}=SETTINGS"),),
+            actions=(make.edit("Raise the maximum", flags, edit),),
         )

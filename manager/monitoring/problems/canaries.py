@@ -26,7 +26,7 @@ def canary_problems(view: View, facts: Facts, troubled: Container[str]) -> Itera
         if canary.is_held and facts.now - (canary.started_at or canary.created_at) >= LONG_HOLD:
             yield _long_hold(canary, service)
         elif canary.phase is CanaryPhase.ROLLED_BACK and _is_recent(view, canary, facts):
-            yield _rolled_back(canary, service)
+            yield _rolled_back(view, canary, service)
 
 
 def _is_recent(view: View, canary: Canary, facts: Facts) -> bool:
@@ -40,8 +40,8 @@ def _is_recent(view: View, canary: Canary, facts: Facts) -> bool:
     )
 
 
-def _rolled_back(canary: Canary, service: Service) -> Problem:
-    name, make = service.spec.name, ServiceActions([service.spec.name])
+def _rolled_back(view: View, canary: Canary, service: Service) -> Problem:
+    name, make = service.spec.name, ServiceActions(view, [service.spec])
     return Problem(
         id=f"canary/{name}",
         kind=ProblemKind.ROLLED_BACK,
@@ -53,7 +53,7 @@ def _rolled_back(canary: Canary, service: Service) -> Problem:
         ),
         since=canary.updated_at,
         services=(name,),
-        actions=(make.edit(), make.resume("Dismiss")),
+        actions=(make.edit(), make.dismiss()),
     )
 
 

@@ -11,6 +11,7 @@ from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.store_outages import store_outages
 from manager.monitoring.problems.wording import capitalized, listed, sentences
+from manager.state.service_steps import setting
 from manager.state.view import View, is_lost
 from shoal.model.api.problems import (
     TWO_MANAGERS,
@@ -25,9 +26,11 @@ from shoal.model.api.routes.shoal_routes import (
     CERTIFICATE_REMOVE,
     CERTIFICATE_RETRY,
 )
+from shoal.model.apps.versions import app_of
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
+from shoal.model.ingress.routes import certificate_names
 from shoal.model.problems.store_usage import DATA_LIMIT, store_warning
 
 
@@ -100,7 +103,7 @@ def backup_problems(view: View, facts: Facts) -> Iterator[Problem]:
     )
 
 
-def certificate_problems(facts: Facts) -> Iterator[Problem]:
+def certificate_problems(view: View, facts: Facts) -> Iterator[Problem]:
     """Yield one problem for each group of domains with the same message."""
     groups: dict[str, list[CertificateStatus]] = {}
     for certificate in facts.certificates:
@@ -131,7 +134,14 @@ def certificate_problems(facts: Facts) -> Iterator[Problem]:
             title=f"The certificate for {listed(one.name for one in group)} {state}",
             reason=sentences(f"{first.name}: {first.message or 'no route uses it'}"),
             actions=tuple(_certificate_actions(first)),
+            apps=_apps_with(view, {one.name for one in group}),
         )
+
+
+def _apps_with(view: View, domains: set[str]) -> tuple[str, ...]:
+    specs = (service.spec for service in view.services())
+    apps = {app_of(spec.labels) for spec in specs if domains & {*certificate_names(spec)}}
+    return tuple(sorted(apps))
 
 
 def _ends_soon(status: CertificateStatus, facts: Facts) -> bool:
@@ -154,13 +164,16 @@ def _certificate_actions(status: CertificateStatus) -> Iterator[Action]:
     yield Action(label="Add a certificate", command="shoal ingress certificates add CHAIN KEY")
 
 
-def route_problems(facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
+def route_problems(view: View, facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
     """Yield ingress errors for services that have no other problem."""
     messages: dict[str, list[str]] = {}
     for route in facts.routes:
         if route.service not in troubled:
             messages.setdefault(route.service, []).append(route.message)
     for name, said in messages.items():
+        if (service := view.service_named(name)) is None:
+            continue
+        make, flags = ServiceActions(view, [service.spec]), ["--label-add", "KEY=VALUE"]
         yield Problem(
             id=f"route/{name}",
             kind=ProblemKind.ROUTE,
@@ -168,5 +181,5 @@ def route_problems(facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
             title=f"A route to {name} does not work",
             reason=sentences(f"The ingress says: {'; '.join(said)}"),
             services=(name,),
-            actions=(ServiceActions([name]).edit("Edit the labels", "--label-add KEY=VALUE"),),
+            actions=(make.edit("Edit the labels", flags, setting("labels")),),
         )

@@ -5,7 +5,10 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from shlex import quote
 
+from msgspec.structs import replace
+
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_actions import ServiceActions, edit_project
 from manager.monitoring.problems.wording import listed, sentences
 from manager.state.lifecycle import container_data as rule
 from manager.state.view import View, is_lost
@@ -34,11 +37,15 @@ def data_outside_volumes(view: View, facts: Facts) -> Iterator[Problem]:
         judged = ((host, rule.at_risk(service.spec, data)) for host, data in reports)
         if kept := [(host, data) for host, data in judged if data.found]:
             hosts = sorted({host for host, _ in kept})
-            yield _problem(service.spec, [data for _, data in kept], hosts, facts.now)
+            yield _problem(view, service.spec, [data for _, data in kept], hosts, facts.now)
 
 
 def _problem(
-    spec: ServiceSpec, reports: Sequence[ContainerData], hosts: Sequence[str], now: datetime
+    view: View,
+    spec: ServiceSpec,
+    reports: Sequence[ContainerData],
+    hosts: Sequence[str],
+    now: datetime,
 ) -> Problem:
     # The container that has run longest probably has the data, and not its successors.
     longest = sorted(reports, key=lambda data: data.run_time(now), reverse=True)
@@ -59,7 +66,10 @@ def _problem(
         ),
         services=(spec.name,),
         hosts=tuple(hosts),
-        actions=(*(_steps(spec, running, ended) or [_mount(reports[0])]), _ignore(spec, paths)),
+        actions=(
+            *(_steps(view, spec, running, ended) or [_mount(view, spec, reports[0])]),
+            _ignore(view, spec, paths),
+        ),
     )
 
 
@@ -94,21 +104,20 @@ def _note_on_replicas(spec: ServiceSpec, reports: Sequence[ContainerData]) -> st
 
 
 def _steps(
-    spec: ServiceSpec, running: ContainerData | None, ended: ContainerData | None
+    view: View, spec: ServiceSpec, running: ContainerData | None, ended: ContainerData | None
 ) -> list[Action]:
     """The service stops first, so that the copy is consistent and misses no write."""
-    steps, source = list[tuple[str, str]](), running or ended
+    steps, source, app = list[Action](), running or ended, app_of(spec.labels)
     if running:
-        target = quote(f"{app_of(spec.labels)}/{short_name(spec)}")
-        steps.append(("Stop the service; its container stays", f"shoal app stop -y {target}"))
+        stop = f"shoal app stop -y {quote(f'{app}/{short_name(spec)}')}"
+        steps.append(Action(label="Stop the service; its container stays", command=stop))
     if source:
         label = "Copy the files into the project's directory"
-        steps.append((label, rule.copy_command(spec, source)))
+        steps.append(Action(label=label, command=rule.copy_command(spec, source)))
         advice = rule.volume_advice(spec, source.found)
-        steps.append((f"In the Compose file, {advice}. Then deploy", "shoal deploy"))
+        steps.append(edit_project(view, app, "Keep them in a volume", advice))
     actions = [
-        Action(label=f"{number}. {label}", command=command)
-        for number, (label, command) in enumerate(steps, 1)
+        replace(step, label=f"{number}. {step.label}") for number, step in enumerate(steps, 1)
     ]
     if running and ended:
         label = "To go on with the ended container's files instead, use this in step 2"
@@ -116,16 +125,15 @@ def _steps(
     return actions
 
 
-def _mount(data: ContainerData) -> Action:
+def _mount(view: View, spec: ServiceSpec, data: ContainerData) -> Action:
     paths = listed(finding.path for finding in data.found)
-    return Action(label=f"To keep new data, add a volume for {paths}", command="shoal deploy")
+    edit = f"add a volume for {paths} to `services.{short_name(spec)}.volumes`"
+    return edit_project(view, app_of(spec.labels), "Keep new data", edit)
 
 
-def _ignore(spec: ServiceSpec, paths: Sequence[str]) -> Action:
+def _ignore(view: View, spec: ServiceSpec, paths: Sequence[str]) -> Action:
     """A comma would split a path in the label, so such a path needs all to be ignored."""
     ignored = ",".join((*ignored_paths(spec.labels), *paths))
     value = "/" if any("," in path for path in paths) else ignored
-    return Action(
-        label=f"If the files may be lost, add {IGNORE_PATHS}={value} to deploy.labels",
-        command="shoal deploy",
-    )
+    make = ServiceActions(view, [spec])
+    return make.add_label("If the files may be lost, ignore them", f"{IGNORE_PATHS}={value}")

@@ -3,9 +3,6 @@
 from collections.abc import Container, Iterator
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
-from shlex import quote
-
-from msgspec.structs import replace
 
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
@@ -15,6 +12,7 @@ from manager.state.view import View
 from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity
 from shoal.model.defaults import is_periodic, job_schedule
 from shoal.model.formats.wording import utc_text
+from shoal.model.spec.service import ServiceSpec
 
 _SHORTEST = timedelta(seconds=30)
 """On a busy node, the start of a task can take several periods of a very frequent job."""
@@ -33,7 +31,7 @@ def blocked_cron_jobs(view: View, now: datetime, troubled: Container[str]) -> It
         due = due_times(job_schedule(service.spec), start)
         skipped = list(islice(takewhile(lambda time: time <= now, due), _MOST_COUNTED))
         if _has_lasted_two_periods(skipped, now - start):
-            yield _problem(service.spec.name, start, skipped)
+            yield _problem(view, service.spec, start, skipped)
 
 
 def _has_lasted_two_periods(skipped: list[datetime], duration: timedelta) -> bool:
@@ -45,14 +43,11 @@ def _has_lasted_two_periods(skipped: list[datetime], duration: timedelta) -> boo
             return len(skipped) > 2
 
 
-def _problem(name: str, start: datetime, skipped: list[datetime]) -> Problem:
+def _problem(
+    view: View, spec: ServiceSpec, start: datetime, skipped: list[datetime]
+) -> Problem:
     count = f"at least {_MOST_COUNTED}" if len(skipped) == _MOST_COUNTED else len(skipped)
-    actions = ServiceActions([name])
-    end = replace(
-        actions.restart(),
-        label="If it hangs, end the run and start a new one",
-        command=f"docker service update --detach --force {quote(name)}",
-    )
+    name, make = spec.name, ServiceActions(view, [spec])
     return Problem(
         id=OF_CRON_RUN + name,
         kind=ProblemKind.BELOW_REPLICAS,
@@ -65,5 +60,5 @@ def _problem(name: str, start: datetime, skipped: list[datetime]) -> Problem:
         ),
         since=skipped[0],
         services=(name,),
-        actions=(actions.logs(), end),
+        actions=(make.restart("If it hangs, end the run"), make.logs()),
     )

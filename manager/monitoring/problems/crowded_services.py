@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
-from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.service_actions import ServiceActions, deploy_again
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.movable import (
     failed_nodes,
@@ -78,7 +78,7 @@ def _other_nodes(
 def _problem(
     view: View, service: Service, home: str, replicas: int, others: Sequence[Node]
 ) -> Problem:
-    name, make = service.spec.name, ServiceActions([service.spec.name])
+    name, make = service.spec.name, ServiceActions(view, [service.spec])
     actions: tuple[Action, ...] = (make.tasks(),)
     cause = "Its last task on each other node has failed"
     if others:
@@ -86,7 +86,7 @@ def _problem(
         label = "Spread them by replacing its tasks"
         if not moves_unnoticed(view, service):
             label += "; each may stop first, and loses its files outside named volumes"
-        actions = (replace(make.restart(), label=label), _lasting_fix(view, service))
+        actions = (make.restart(label), _lasting_fix(view, service))
     return Problem(
         id=f"{ON_ONE_NODE}{name}",
         kind=ProblemKind.BELOW_REPLICAS,
@@ -103,5 +103,5 @@ def _lasting_fix(view: View, service: Service) -> Action:
     spec = service.spec
     is_earlier = is_deployed_app(view, app_of(spec.labels)) and not takes_part(view, service)
     if is_earlier and REBALANCE not in spec.labels and moves_unnoticed(view, service):
-        return Action(label="Keep them spread: deploy the app again", command="shoal deploy")
-    return ServiceActions([spec.name]).edit("Keep them spread", f"--label-add {REBALANCE}=true")
+        return deploy_again(view, app_of(spec.labels), "Keep them spread: deploy the app again")
+    return ServiceActions(view, [spec]).add_label("Keep them spread", f"{REBALANCE}=true")

@@ -54,6 +54,8 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
+from manager.monitoring.problems.ways_back import with_ways_back
+from manager.monitoring.problems.wrong_ports import wrong_ports
 from manager.state.lifecycle.begun_migrations import has_no_time_limit
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
@@ -121,7 +123,8 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]
-    problems = with_git_problems(view, facts, with_failed_updates(view, problems))
+    problems = with_failed_updates(view, with_ways_back(view, problems, facts.now))
+    problems = with_git_problems(view, facts, problems)
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
 
 
@@ -170,8 +173,8 @@ def _of_backups(view: View, facts: Facts) -> Iterator[Problem]:
 
 
 def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]:
-    yield from cluster.certificate_problems(facts)
-    yield from cluster.route_problems(facts, broken)
+    yield from cluster.certificate_problems(view, facts)
+    yield from cluster.route_problems(view, facts, broken)
     yield from unserved_domains(view)
     yield from dns_problems(view)
     yield from ingress.missing_ingress(view)
@@ -179,6 +182,8 @@ def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]
     yield from ingress.forgeable_addresses(view)
     yield from (paths := list(broken_paths(view, facts, broken)))
     explained = broken | {route.service for route in facts.routes} | _services_of(paths)
+    yield from (wrong := list(wrong_ports(view, facts, explained)))
+    explained |= _services_of(wrong)
     yield from (failing := list(ingress.failing_routes(view, facts, explained)))
     yield from closed_task_ports(view, facts, explained | _services_of(failing))
 

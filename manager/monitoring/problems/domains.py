@@ -1,6 +1,7 @@
 """Domains of `shoal domain add` that no service serves."""
 
 from collections.abc import Iterator
+from shlex import join
 
 from manager.monitoring.problems.wording import sentences
 from manager.state.view import View
@@ -28,8 +29,8 @@ def _problem(app: str, domain: AddedDomain, specs: list[ServiceSpec]) -> Problem
     owners = [spec for spec in specs if short_name(spec) == domain.service]
     text = f"{domain.name}:{domain.port}" if domain.port else domain.name
     service = domain.service if owners else "SERVICE"
-    add = f"shoal domain add {text} --app {app} --service {service}"
-    remove = f"shoal domain rm {domain.name} --app {app}"
+    add = join(("shoal", "domain", "add", text, "--app", app, "--service", service))
+    remove = join(("shoal", "domain", "rm", domain.name, "--app", app))
     cause = "does not have it now" if owners else "no longer exists"
     link = f"/apps/{app}/domains"
     return Problem(

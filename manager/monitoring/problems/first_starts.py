@@ -10,6 +10,7 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.orchestration.tasks.readiness import trouble_of
 from manager.state.lifecycle.begun_migrations import has_no_time_limit, interruptions
+from manager.state.lifecycle.first_starts import started_service
 from manager.state.view import View
 from shoal.model.api.problems import (
     INTERRUPTED,
@@ -33,7 +34,8 @@ _PORT_SECONDS = 120
 def with_ways_on_and_back(view: View, problem: Problem, task: Task, facts: Facts) -> Problem:
     """Replace the usual advice, whose rollback and edits would interrupt the migration."""
     ways = ways_on_and_back(view, task, facts.now)
-    actions = [ServiceActions([task.service_spec.name]).logs()]
+    service = view.service_named(started_service(task.service_spec))
+    actions = [ServiceActions(view, [service.spec if service else task.service_spec]).logs()]
     if ways.rollback:
         page = f"/stacks/{app_of(task.service_spec.labels)}"
         actions.append(Action(label="Roll back the app", command=ways.rollback, link=page))

@@ -64,11 +64,12 @@ def _of_sources(view: View, facts: Facts) -> Iterator[Problem]:
             reason=reason,
             since=since,
             actions=(
+                Action(label="Poll now", command=f"shoal git sync {app}"),
                 Action(
                     label="See the source", command=f"shoal git ls {app}", link=f"/stacks/{app}"
                 ),
-                Action(label="Poll now", command=f"shoal git sync {app}"),
             ),
+            apps=(app,),
         )
 
 
@@ -106,7 +107,8 @@ def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
         since=branch.ended or branch.started,
         services=tuple(service.spec.name for service in view.services_of_app(branch.app)),
         logs=facts.git_logs.get(branch.app, ()),
-        actions=(Action(label="See the log", command=branch.command("logs"), link=page), again),
+        actions=(again, Action(label="See the log", command=branch.command("logs"), link=page)),
+        apps=(branch.app,),
     )
 
 
@@ -128,6 +130,8 @@ def _is_caused(view: View, branch: GitBranch, problem: Problem) -> bool:
 
 def _merged(problem: Problem, caused: Sequence[Problem]) -> Problem:
     worst = min((problem, *caused), key=lambda one: list(Severity).index(one.severity))
+    lasting = (one for one in caused if one.kind is not ProblemKind.ROLLED_BACK)
+    actions = (action for one in (*lasting, problem) for action in one.actions)
     return replace(
         problem,
         kind=worst.kind,
@@ -137,13 +141,5 @@ def _merged(problem: Problem, caused: Sequence[Problem]) -> Problem:
         task_id=worst.task_id,
         exit_code=worst.exit_code,
         logs=problem.logs or worst.logs,
-        actions=(
-            *problem.actions,
-            *(
-                a
-                for one in caused
-                if one.kind is not ProblemKind.ROLLED_BACK
-                for a in one.actions
-            ),
-        ),
+        actions=tuple({(one.label, one.command): one for one in actions}.values()),
     )

@@ -202,7 +202,7 @@ def filling_disk(
     own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
     prune = Action(
         label="Delete unused images and the build cache",
-        command=on_host(view, node, "'docker image prune -af && docker builder prune -af'"),
+        command=f"shoal node prune {quote(name)}",
         request=Request(path=NODE_PRUNE.path(id=node.id)),
         confirm=f"This removes the build cache and unused images of {name}. Images that are"
         " not in a registry would have to be rebuilt.",

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from manager.backup.images.status import image_status
+from manager.monitoring.problems.service_actions import deploy_again
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
@@ -35,5 +36,8 @@ def image_backup_problems(view: View) -> Iterator[Problem]:
             title=f"Lost images of {listed(failure.apps)} cannot be fetched from the backups",
             reason=sentences(capitalized(failure.error), "Shoal keeps trying"),
             since=failure.created_at,
-            actions=(Action(label="Build them again", command="shoal deploy"),),
+            actions=tuple(
+                deploy_again(view, app, f"Build those of {app} again") for app in failure.apps
+            ),
+            apps=tuple(failure.apps),
         )

@@ -3,6 +3,9 @@
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
+from shlex import join
+
+from msgspec.structs import replace
 
 from manager.ingress.front_proxies import forgery_risks
 from manager.ingress.port_conflicts import web_ports
@@ -10,15 +13,20 @@ from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
+from manager.state.service_steps import setting
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost, is_stopped
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.routes.shoal_routes import INGRESS_ENABLE
+from shoal.model.apps.domains import own_routes
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
+from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
+from shoal.model.spec.service import ServiceSpec
 
 _CAUSES = {
     502: "The ingress cannot connect to its tasks, or gets no HTTP response. Check that the"
@@ -128,6 +136,30 @@ def _addresses(service: Service, route: FailingRoute) -> list[str]:
     ]
 
 
+def edit_route(view: View, spec: ServiceSpec, port: str = "PORT") -> Action:
+    """Return the action that corrects a route's port, in the place that has set the route."""
+    make, label = ServiceActions(view, [spec]), "Edit the route"
+    own = [route.name for route in own_routes(spec.labels)]
+    added = spec.labels.get(ADDED_DOMAINS, "").replace(",", " ").split()
+    if not (own or added):
+        return make.edit(label, ["--label-add", "KEY=VALUE"], setting("labels"))
+    value = ",".join(f"{name}:{port}" for name in own)
+    flags = ["--label-add", f"{DOMAIN_LABEL}={value}"]
+    in_file = make.edit(label, flags, setting("x-shoal-domain", value))
+    by_flag = own if DOMAIN_FROM_FLAG in spec.labels else []
+    if not (by_flag or added):
+        return in_file
+    app, service = ("--app", app_of(spec.labels)), ("--service", short_name(spec))
+    commands = [
+        *(("rm", name, *app) for name in by_flag),
+        *(("add", f"{name}:{port}", *app, *service) for name in (*by_flag, *added)),
+    ]
+    command = " && ".join(join(("shoal", "domain", *words)) for words in commands)
+    if own and not by_flag:
+        return replace(in_file, command=command)
+    return Action(label=label, command=command, link=in_file.link)
+
+
 def _failing_service(
     view: View, service: Service, reports: Sequence[tuple[str, FailingRoute]]
 ) -> Problem:
@@ -135,14 +167,13 @@ def _failing_service(
     errors, requests = sum(r.errors for r in routes), sum(r.requests for r in routes)
     status = max(routes, key=lambda route: route.errors).status
     addresses = sorted({url for route in routes for url in _addresses(service, route)})
-    make = ServiceActions([name])
-    edit = make.edit("Edit the route", f"--label-add {DOMAIN_LABEL}=DOMAIN:PORT")
-    actions = (edit, make.logs()) if status == 502 else (make.logs(), make.edit())
+    make = ServiceActions(view, [service.spec])
+    actions = (edit_route(view, service.spec) if status == 502 else make.edit(), make.logs())
     severity = Severity.CRITICAL if errors == requests else Severity.ERROR
     cause = _CAUSES.get(status, _PROGRAM_ERROR)
     if not any(task.wanted for task in view.tasks_of_service(service.id)):
         severity, cause = Severity.WARNING, "The service is stopped, but still has this route"
-        actions = (make.tasks(), make.edit())
+        actions = (make.edit(), make.tasks())
     return Problem(
         id=f"requests/{name}",
         kind=ProblemKind.ROUTE,

@@ -24,7 +24,6 @@ from shoal.model.api.node_checks.ingress_checks import FailedCheck, Step
 from shoal.model.api.problems import OF_INGRESS_PATH, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import routes_of
-from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.objects import Node, Task
 
 _NEXT_CHECK = timedelta(seconds=15)
@@ -89,7 +88,8 @@ def closed_task_ports(view: View, facts: Facts, explained: Container[str]) -> It
         if failure.task and failure.check.is_refused and failure.service not in explained:
             by_service[failure.service].append(failure)
     for name, failures in by_service.items():
-        make, hosts = ServiceActions([name]), sorted({f.target.name for f in failures})
+        make = ServiceActions(view, [f.task.service_spec for f in failures if f.task][:1])
+        hosts = sorted({f.target.name for f in failures})
         yield Problem(
             id=f"closed-port/{name}",
             kind=ProblemKind.ROUTE,
@@ -104,7 +104,7 @@ def closed_task_ports(view: View, facts: Facts, explained: Container[str]) -> It
             since=min(f.check.since for f in failures),
             services=(name,),
             hosts=tuple(hosts),
-            actions=(make.logs(), make.restart()),
+            actions=(make.restart(), make.logs()),
         )
 
 
@@ -224,8 +224,8 @@ def _path_problem(
         if found.is_certain or end is node
     )
     actions = [Action(label="Check the host", command=on_host(view, node, "shoal doctor"))]
-    if steps & {Step.TRAEFIK, Step.ROUTES}:
-        actions.append(ServiceActions([PROXY_SERVICE]).logs())
+    if steps & {Step.TRAEFIK, Step.ROUTES} and (proxy := proxy_service(view)):
+        actions.append(ServiceActions(view, [proxy.spec]).logs())
     return Problem(
         id=OF_INGRESS_PATH + node.id,
         kind=ProblemKind.ROUTE,

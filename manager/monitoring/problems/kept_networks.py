@@ -1,12 +1,12 @@
 """The problem of a service that still has a network or alias that its spec has dropped."""
 
 from collections.abc import Iterator
-from shlex import quote
 
 from manager.apps.history.versions import running_rollout
+from manager.monitoring.problems.service_actions import deploy_again
 from manager.state.kept_networks import described, kept_aliases
 from manager.state.view import View
-from shoal.model.api.problems import KEPT_NETWORKS, Action, Problem, ProblemKind, Severity
+from shoal.model.api.problems import KEPT_NETWORKS, Problem, ProblemKind, Severity
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.versions import app_of
 
@@ -30,10 +30,5 @@ def still_kept_networks(view: View) -> Iterator[Problem]:
                 " other services. It ends when a deploy or rollback of the whole app succeeds."
             ),
             services=(name,),
-            actions=(
-                Action(
-                    label="Deploy the whole app from its project",
-                    command=f"shoal deploy --name {quote(app)}",
-                ),
-            ),
+            actions=(deploy_again(view, app, "Deploy the whole app"),),
         )

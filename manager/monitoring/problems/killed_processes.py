@@ -29,12 +29,12 @@ def killed_processes(view: View, facts: Facts, troubled: Container[str]) -> Iter
                 found[own.spec.name].append((entry.kills, task, node))
     for name, tasks in found.items():
         if name not in troubled:
-            yield _problem(name, tasks)
+            yield _problem(view, name, tasks)
 
 
-def _problem(name: str, tasks: list[tuple[int, Task, Node]]) -> Problem:
+def _problem(view: View, name: str, tasks: list[tuple[int, Task, Node]]) -> Problem:
     kills, (_, task, _) = sum(entry[0] for entry in tasks), max(tasks, key=lambda e: e[0])
-    limit, make = memory_limit(task), ServiceActions([name])
+    limit, make = memory_limit(task), ServiceActions(view, [task.service_spec])
     return Problem(
         id=f"service/{name}",
         kind=ProblemKind.OUT_OF_MEMORY,

@@ -78,8 +78,8 @@ def owners_without_sidecars(view: View) -> Iterator[Problem]:
                 reason=sentences(capitalized(missing.sentence)),
                 services=(owner.spec.name, name),
                 actions=(
-                    ServiceActions([name]).scale(missing.tasks)
+                    ServiceActions(view, [missing.sidecar]).scale(missing.tasks)
                     if missing.is_replicated
-                    else ServiceActions([name]).tasks(),
+                    else ServiceActions(view, [missing.sidecar]).tasks(),
                 ),
             )

@@ -4,6 +4,7 @@ from collections.abc import Container, Iterator
 from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_actions import deploy_again
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.view import View
 from shoal.model.api.problems import PARTLY_UPDATED, Action, Problem, ProblemKind, Severity
@@ -27,29 +28,20 @@ def partial_updates(view: View, facts: Facts, troubled: Container[str]) -> Itera
                 f"A variable or secret has reached other services, but not {names}. Set a value"
                 " that works for all of them, or apply the stored one again."
             )
-            actions = (
+            actions: tuple[Action, ...] = (
+                Action(label="Apply them again", command=f"shoal env apply --app {name}"),
                 Action(
                     label="See the values",
                     command=f"shoal env ls --app {name}",
                     link=f"{page}/environment",
                 ),
-                Action(label="Apply them again", command=f"shoal env apply --app {name}"),
             )
         else:
             reason = (
                 f"The last release has reached only a part of the app; not updated: {names}."
                 " Deploy a correction, or roll back to the last release that worked."
             )
-            actions = (
-                Action(
-                    label="Roll back the app",
-                    command=f"shoal rollback {name}",
-                    link=f"{page}/versions",
-                ),
-                Action(
-                    label="Deploy again from its project", command=f"shoal deploy --name {name}"
-                ),
-            )
+            actions = (deploy_again(view, app, "Deploy again"),)
         yield Problem(
             id=f"{PARTLY_UPDATED}{app}",
             # COMPAT(peer 0.5): Released clients cannot decode a new kind.

@@ -58,11 +58,11 @@ def failed_updates(view: View) -> Iterator[Problem]:
             since=min(failure.since for failure in failures.values()),
             services=tuple(sorted(failures)),
             actions=(
+                Action(label="Update by hand", command=f"shoal update {quote(app)}"),
                 Action(
                     label="See the versions",
                     command=f"shoal history {quote(app)}",
                     link=f"/stacks/{app}/versions",
                 ),
-                Action(label="Update by hand", command=f"shoal update {quote(app)}"),
             ),
         )

@@ -1,10 +1,22 @@
-"""Suggested fixes for services, each as an API request and as a CLI command."""
+"""Suggested fixes for services, each as an API request and as a step for their owner."""
 
-from collections.abc import Sequence
-from shlex import quote
+from collections.abc import Callable, Sequence
+from shlex import join, quote
 from urllib.parse import urlencode
 
-from shoal.model.api.problems import Action, Input, Request
+from msgspec.structs import replace
+
+from manager.monitoring.problems.wording import capitalized, sentences
+from manager.state.service_steps import (
+    ServiceSteps,
+    Step,
+    addition,
+    deploy_step,
+    how_to_deploy,
+    setting,
+)
+from manager.state.view import View
+from shoal.model.api.problems import Action, ComposeEdit, Input, Request
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import (
     SERVICE_CHANGE,
@@ -13,63 +25,105 @@ from shoal.model.api.routes.shoal_routes import (
     SERVICE_ROLLBACK,
     SERVICE_SET_SECRET,
 )
-from shoal.model.defaults import is_host_port, protocol_of
-from shoal.model.spec.service import PortConfig
+from shoal.model.apps.settings import AppSettings, secret_name
+from shoal.model.apps.versions import app_of
+from shoal.model.defaults import image_of, is_host_port, protocol_of
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.git.sources import GitBranch
+from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import SecretReference
+
+_ANY_KEY = setting("")
+
+
+def action_of(label: str, *steps: Step) -> Action:
+    """Return the action that consists of all these steps."""
+    commands = dict.fromkeys(step.command for step in steps if step.command)
+    instructions = dict.fromkeys(capitalized(step.instruction) for step in steps)
+    return Action(
+        label=label,
+        command=" && ".join(commands),
+        note=sentences(*instructions),
+        edits=tuple(edit for step in steps for edit in step.edits),
+    )
+
+
+def deploy_again(view: View, app: str, label: str) -> Action:
+    return action_of(label, deploy_step(view, app))
+
+
+def edit_project(view: View, app: str, label: str, edit: str) -> Action:
+    """Return an action for a change of the Compose file that is no single key."""
+    instruction = f"in the Compose file, {edit}; then {how_to_deploy(view, app)}"
+    return action_of(label, Step(instruction=instruction))
 
 
 class ServiceActions:
     """Builds actions for services that share a problem. Links point to the first service."""
 
-    def __init__(self, names: Sequence[str]) -> None:
-        self._names = names
-        self._first = names[0]
+    def __init__(self, view: View, specs: Sequence[ServiceSpec]) -> None:
+        self._view = view
+        self._specs = specs
+        self._first = specs[0].name
+        self._steps = [ServiceSteps(view, spec) for spec in specs]
+
+    @property
+    def has_app(self) -> bool:
+        return any(steps.app for steps in self._steps)
 
     def _request(self, route: Route, **body: object) -> Request:
-        others = urlencode([("also", name) for name in self._names[1:]])
+        others = urlencode([("also", spec.name) for spec in self._specs[1:]])
         path = f"{route.path(id=self._first)}?{others}"
         return Request(path=path.removesuffix("?"), body=body)
 
-    def _update(self, *flags: str) -> str:
-        commands = (("docker service update", *flags, quote(name)) for name in self._names)
-        return " && ".join(map(" ".join, commands))
+    def _for_each(
+        self, label: str, step: Callable[[ServiceSteps], Step], request: Request | None = None
+    ) -> Action:
+        return replace(action_of(label, *map(step, self._steps)), request=request)
 
     def roll_back(self) -> Action:
-        command = self._update("--rollback")
-        return Action(
-            label="Roll back", command=command, request=self._request(SERVICE_ROLLBACK)
+        """Only for services outside apps. `ways_back` rolls an app back."""
+        request = self._request(SERVICE_ROLLBACK)
+        return self._for_each("Roll back", lambda own: own.change(["--rollback"]), request)
+
+    def resume(self) -> Action:
+        def step(own: ServiceSteps) -> Step:
+            return deploy_step(self._view, own.app) if own.app else own.change(())
+
+        return self._for_each("Resume", step, self._request(SERVICE_RESUME))
+
+    def dismiss(self) -> Action:
+        """Clear the last update's status. For an app, only the dashboard does that."""
+        request = self._request(SERVICE_RESUME)
+        return self._for_each(
+            "Dismiss", lambda own: Step() if own.app else own.change(()), request
         )
 
-    def resume(self, label: str) -> Action:
-        """Return an action that runs an empty update, clearing the last update's status."""
-        return Action(
-            label=label, command=self._update(), request=self._request(SERVICE_RESUME)
-        )
+    def restart(self, label: str = "Restart") -> Action:
+        return self._for_each(label, ServiceSteps.restart, self._request(SERVICE_RESTART))
 
-    def restart(self, label: str = "Start again") -> Action:
-        command = self._update("--force")
-        return Action(label=label, command=command, request=self._request(SERVICE_RESTART))
+    def start(self) -> Action:
+        return self._for_each("Start again", ServiceSteps.start, self._request(SERVICE_RESTART))
 
     def scale(self, replicas: int) -> Action:
-        return Action(
-            label=f"Scale to {replicas}",
-            command=self._update(f"--replicas {replicas}"),
-            request=self._request(SERVICE_CHANGE, Replicas=replicas),
-        )
+        request = self._request(SERVICE_CHANGE, Replicas=replicas)
+        return self._for_each(f"Scale to {replicas}", lambda own: own.scale(replicas), request)
 
-    def change(self, label: str, flags: str, *inputs: Input) -> Action:
+    def change(
+        self, label: str, flags: Sequence[str], edits: Sequence[ComposeEdit], *inputs: Input
+    ) -> Action:
         request = self._request(SERVICE_CHANGE)
-        return Action(label=label, command=self._update(flags), request=request, inputs=inputs)
+        action = self._for_each(label, lambda own: own.change(flags, *edits), request)
+        return replace(action, inputs=inputs)
 
     def change_image(self, present: str) -> Action:
         image = Input(name="Image", label="Image", value=present)
-        return self.change("Change the image", "--image IMAGE", image)
+        return self.change("Change the image", ["--image", "IMAGE"], [setting("image")], image)
 
     def log_in(self, registry: str) -> Action:
-        update = self._update("--with-registry-auth --force")
-        return Action(
-            label="Log in to the registry",
-            command=f"docker login {quote(registry)} && {update}",
+        steps = (self._login_steps(spec, registry) for spec in self._specs)
+        return replace(
+            action_of("Log in to the registry", *(step for own in steps for step in own)),
             request=self._request(SERVICE_CHANGE),
             inputs=(
                 Input(name="Username", label=f"User name at {registry}"),
@@ -77,43 +131,85 @@ class ServiceActions:
             ),
         )
 
+    def _login_steps(self, spec: ServiceSpec, registry: str) -> list[Step]:
+        own = ServiceSteps(self._view, spec)
+        if not own.app:
+            update = own.change(["--with-registry-auth", "--force"])
+            return [Step(f"docker login {quote(registry)}"), update]
+        if (branch := self._view.keyed(GitBranch, own.app)) is None:
+            instruction = (
+                f"put a valid login for {registry} into ~/.docker/config.json or its credential"
+                f" helper, and deploy {own.app} again; or enter it in the dashboard"
+            )
+            return [Step(instruction=instruction)]
+        repository = parse_reference(image_of(spec)).name
+        login = ("shoal", "git", "login", branch.source, repository, "--username", "USER")
+        return [Step(join(login)), deploy_step(self._view, own.app)]
+
     def move_port(self, port: PortConfig, free: int) -> Action:
         same = f"target={port.target_port},protocol={protocol_of(port)}"
         same += ",mode=host" if is_host_port(port) else ""
-        return Action(
-            label="Publish another port",
-            command=self._update(f"--publish-rm {same} --publish-add published={free},{same}"),
-            request=self._request(SERVICE_CHANGE, Port=port.published_port),
-            inputs=(Input(name="NewPort", label="Port", value=str(free)),),
+        suffix = "" if protocol_of(port) == "tcp" else f"/{protocol_of(port)}"
+        edit = ComposeEdit(
+            key="ports",
+            old=f"{port.published_port}:{port.target_port}{suffix}",
+            value=f"{free}:{port.target_port}{suffix}",
         )
+        action = self.change(
+            "Publish another port",
+            ["--publish-rm", same, "--publish-add", f"published={free},{same}"],
+            [edit],
+            Input(name="NewPort", label="Port", value=str(free)),
+        )
+        return replace(action, request=self._request(SERVICE_CHANGE, Port=port.published_port))
 
     def replace_secret(self, secret: SecretReference, successor: str) -> Action:
-        name = secret.secret_name
-        added = quote(f"source={successor},target={secret.file.name if secret.file else name}")
-        update = self._update(f"--secret-rm {quote(name)} --secret-add {added}")
-        return Action(
-            label="Replace the secret",
-            command=f"docker secret create {quote(successor)} FILE && {update}",
+        return replace(
+            action_of("Replace the secret", *self._secret_steps(secret, successor)),
             request=self._request(SERVICE_SET_SECRET),
             inputs=(
-                Input(name="Name", label="Secret", value=name),
+                Input(name="Name", label="Secret", value=secret.secret_name),
                 Input(name="Value", label="New value", secret=True),
             ),
         )
 
-    def edit(self, label: str = "Edit the service", flags: str = "OPTIONS") -> Action:
-        link = f"/services/{self._first}/spec"
-        return Action(label=label, command=self._update(flags), link=link)
+    def _secret_steps(self, secret: SecretReference, successor: str) -> list[Step]:
+        """A stored secret takes the place of the project's, in all later deploys."""
+        own, name = self._steps[0], secret.secret_name
+        app = app_of(self._specs[0].labels)
+        key = name.removeprefix(secret_name(app, ""))
+        if key != name and self._view.keyed(AppSettings, app) is not None:
+            return [Step(join(("shoal", "secret", "set", key, "--app", app)))]
+        if own.app:
+            then = how_to_deploy(self._view, app)
+            where = "the file or variable that the Compose file names under `secrets`"
+            return [Step(instruction=f"correct the value of {name} in {where}; then {then}")]
+        added = f"source={successor},target={secret.file.name if secret.file else name}"
+        return [
+            Step(f"docker secret create {quote(successor)} FILE"),
+            own.change(["--secret-rm", name, "--secret-add", added]),
+        ]
+
+    def edit(
+        self,
+        label: str = "Edit the service",
+        flags: Sequence[str] = ("OPTIONS",),
+        edit: ComposeEdit = _ANY_KEY,
+    ) -> Action:
+        action = self._for_each(label, lambda own: own.change(flags, edit))
+        return replace(action, link=f"/services/{self._first}/spec")
+
+    def add_label(self, label: str, item: str) -> Action:
+        return self.edit(label, ["--label-add", item], addition("deploy.labels", item))
 
     def edit_health_check(self) -> Action:
-        return self.edit("Edit the health check", "--health-cmd COMMAND")
+        flags = ["--health-cmd", "COMMAND"]
+        return self.edit("Edit the health check", flags, setting("healthcheck.test"))
 
     def logs(self) -> Action:
-        command = f"docker service logs --tail 100 {quote(self._first)}"
-        return Action(
-            label="Read the logs", command=command, link=f"/services/{self._first}/logs"
-        )
+        action = action_of("Read the logs", self._steps[0].logs())
+        return replace(action, link=f"/services/{self._first}/logs")
 
     def tasks(self) -> Action:
-        command = f"docker service ps --no-trunc {quote(self._first)}"
-        return Action(label="See the tasks", command=command, link=f"/services/{self._first}")
+        action = action_of("See the tasks", self._steps[0].tasks())
+        return replace(action, link=f"/services/{self._first}")

@@ -78,7 +78,7 @@ def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
         yield _waiting(waiting)
     yield from (_failing(app, volumes) for app, volumes in by_app.items())
     if written := list(written_host_paths(view)):
-        yield _host_paths(written)
+        yield _host_paths(view, written)
     if notes := what_opens_what(view):
         yield Problem(
             id="backup/passphrase",
@@ -118,6 +118,7 @@ def _missing(
             f"If it is only a cache, give its service the label {BACKUP_EXCLUDE}=true",
         ),
         actions=rest,
+        apps=tuple(sorted({volume.app for volume in volumes})),
     )
 
 
@@ -135,7 +136,7 @@ def _waiting(volumes: Sequence[VolumeBackup]) -> Problem:
     return _missing("backup/first", volumes, "no backup yet", *map(_back_up_now, apps))
 
 
-def _host_paths(written: Sequence[tuple[str, str]]) -> Problem:
+def _host_paths(view: View, written: Sequence[tuple[str, str]]) -> Problem:
     paths, writers = (sorted(set(names)) for names in zip(*written, strict=True))
     subject = f"paths {listed(paths)} have" if len(paths) > 1 else f"path {paths[0]} has"
     return Problem(
@@ -151,6 +152,9 @@ def _host_paths(written: Sequence[tuple[str, str]]) -> Problem:
             f" label {BACKUP_EXCLUDE}={paths[0]}",
         ),
         actions=(Action(label="See what is not covered", command="shoal backup status"),),
+        apps=tuple(
+            sorted({app_of(s.spec.labels) for s in view.services() if s.spec.name in writers})
+        ),
     )
 
 

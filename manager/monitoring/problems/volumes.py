@@ -5,15 +5,19 @@ from collections.abc import Iterator
 from datetime import timedelta
 from shlex import join
 
+from msgspec.structs import replace
+
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_actions import action_of, edit_project
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
-from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.path_pins import leave_step, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import KeptCopy
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.apps.versions import app_of
 from shoal.model.objects import Task
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.locations import OutdatedCopy
@@ -33,7 +37,7 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
         spec = current_spec(view, task)
         for pin in pins_of(view, spec)[:1]:
             label = f"Start on another node: copy {pin.path} there first, or it starts empty"
-            yield Action(label=label, command=leave_command(spec, pin))
+            yield action_of(label, leave_step(view, spec, pin))
     if task is None or kind not in (Why.WAITS_FOR_VOLUME, Why.VOLUMES_APART):
         return
     hosts = VolumeHosts(view)
@@ -49,15 +53,15 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.rejoin:
         return  # the problem offers to activate the node
     if advice.binds:
-        label = f"If the app only reads {advice.binds}, add :ro in the Compose file and deploy"
-        yield Action(label=label, command="shoal deploy")
+        label, app = f"If the app only reads {advice.binds}", app_of(task.service_spec.labels)
+        yield edit_project(view, app, label, "add :ro to those mounts")
     if advice.kept:
         yield return_to(advice.kept)
     if advice.restore:
         label = f"Restore volume {volumes} from a {'newer ' * bool(advice.kept)}backup"
         yield Action(label=label, command=advice.restore)
     label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
-    yield Action(label=label, command=advice.abandon)
+    yield action_of(label, advice.abandon)
 
 
 def return_to(copy: KeptCopy) -> Action:
@@ -73,7 +77,7 @@ def starting_empty(view: View, task: Task | None) -> Iterator[Action]:
     if task is not None and pinning_paths(view, view.service(task.service_id)):
         label = f"Start {task.service_spec.name} elsewhere with empty volumes, without its data"
         last_resort = (a for a in volume_actions(view, task) if a.label == START_EMPTY)
-        yield from (Action(label=label, command=action.command) for action in last_resort)
+        yield from (replace(action, label=label) for action in last_resort)
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:

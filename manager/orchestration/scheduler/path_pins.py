@@ -2,10 +2,17 @@
 
 from collections.abc import Sequence
 from functools import partial
-from shlex import join
 
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
+from manager.state.service_steps import (
+    CONSTRAINTS,
+    LABELS,
+    ServiceSteps,
+    Step,
+    addition,
+    removal,
+)
 from manager.state.view import View
 from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import origin_name
@@ -64,22 +71,26 @@ def written_paths(view: View, spec: ServiceSpec) -> set[str]:
     return {path for path in pinned if host_paths(spec)[path].is_writable}
 
 
-def leave_command(spec: ServiceSpec, rule: PathRule, target: str = "NODE") -> str:
-    """Return the command that moves a pinned service to another node."""
+def leave_step(view: View, spec: ServiceSpec, rule: PathRule, target: str = "NODE") -> Step:
+    """Return the step that moves a pinned service to another node."""
     identity, hostname = next(iter(rule.nodes.items()))
     # The label is a list, so it cannot hold a name with a space or a comma.
     entry = hostname if len(hostname.replace(",", " ").split()) == 1 else identity
     label = ",".join(sorted({*abandoned_hosts(spec.labels), entry}))
     placement = spec.task_template.placement
-    flags = [
-        flag
+    old = [
+        constraint
         for constraint in (placement.constraints if placement is not None else ())
         if constraint.replace(" ", "").lower().startswith(("node.hostname==", "node.id=="))
-        for flag in ("--constraint-rm", constraint)
     ]
-    flags += ["--constraint-add", f"node.hostname=={target}"]
-    flags += ["--label-add", f"{ABANDON_VOLUMES}={label}"]
-    return join(("docker", "service", "update", *flags, spec.name))
+    new, abandon = f"node.hostname=={target}", f"{ABANDON_VOLUMES}={label}"
+    flags = [flag for constraint in old for flag in ("--constraint-rm", constraint)]
+    return ServiceSteps(view, spec).change(
+        [*flags, "--constraint-add", new, "--label-add", abandon],
+        *(removal(CONSTRAINTS, constraint) for constraint in old),
+        addition(CONSTRAINTS, new),
+        addition(LABELS, abandon),
+    )
 
 
 def _is_new(view: View, spec: ServiceSpec) -> bool:
@@ -110,6 +121,6 @@ def why_pinned(
         empty += " or empty volumes"
         how += ", bring its volumes there (`shoal volume move` or `restore`)"
     return waits(
-        f"{how} and run: {leave_command(spec, pins[0])}; without a copy, that command starts"
+        f"{how}, and then {leave_step(view, spec, pins[0]).clause}; without a copy, that starts"
         f" the service with {empty} and without the data on {hostname}"
     )

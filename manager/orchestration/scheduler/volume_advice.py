@@ -10,6 +10,7 @@ from typing import NamedTuple
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import can_abandon, meets_constraints
 from manager.state.member_groups import group_of
+from manager.state.service_steps import CONSTRAINTS, LABELS, ServiceSteps, Step, addition
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.state.writer_handover import has_started
@@ -60,7 +61,7 @@ class VolumeAdvice(NamedTuple):
 
     move: str
     restore: str
-    abandon: str
+    abandon: Step
     abandoned: str
     binds: str = ""
     is_member: bool = False
@@ -91,7 +92,7 @@ class VolumeAdvice(NamedTuple):
             )
         ways.append(
             f"last resort, to start with an empty volume and without the data on"
-            f" {self.abandoned}: {self.abandon}"
+            f" {self.abandoned}: {self.abandon.text}"
         )
         return "; ".join(ways)
 
@@ -131,8 +132,11 @@ def volume_advice(
     # The label is a list, so it cannot hold a name with a space or a comma.
     entries = (node if _SEPARATOR.search(hosts[node]) else hosts[node] for node in leaving)
     label = ",".join(sorted({*abandoned_hosts(spec.labels), *entries}))
-    rule_out = () if away else ("--constraint-add", f"node.id!={leaving[0]}")
-    flags = (*rule_out, "--label-add", f"{ABANDON_VOLUMES}={label}")
+    flags = ["--label-add", f"{ABANDON_VOLUMES}={label}"]
+    edits = [addition(LABELS, f"{ABANDON_VOLUMES}={label}")]
+    if not away:
+        flags = ["--constraint-add", f"node.id!={leaving[0]}", *flags]
+        edits.append(addition(CONSTRAINTS, f"node.id!={leaving[0]}"))
     source = min(leaving, key=lambda node: is_lost(view.node(node)))
     volumes = [v for v, at in required.items() if source in at and not is_named_by_node(v)]
     is_readable, has_peer = _answers(home := view.node(source)), has_running_peer(view, spec)
@@ -144,7 +148,7 @@ def volume_advice(
         rejoin=f"shoal node activate {quote(hosts[source])}" if rejoins else "",
         move=_move(volumes, hosts[source]) if can_move else "",
         restore="" if is_readable or is_member else _restore(volumes),
-        abandon=join(("docker", "service", "update", *flags, spec.name)),
+        abandon=ServiceSteps(view, spec).change(flags, *edits),
         abandoned=", ".join(names),
         binds="" if is_readable else _sent_binds(spec, required),
         is_member=is_member,

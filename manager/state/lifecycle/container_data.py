@@ -104,15 +104,17 @@ def volume_advice(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
 def copy_command(spec: ServiceSpec, data: ContainerData) -> str:
     """Return a shell command that copies the data of a stopped container into new folders."""
     folders, container = _folders(spec, data.found), data.container[:_SHORT_ID]
+    copy = join(("shoal", "cp", "--stopped", container))
+    service = f"{app_of(spec.labels)}/{short_name(spec)}"
     steps = [join(("mkdir", *folders.values()))]
     for finding in data.found:
         folder = folders[finding.directory]
         source = finding.path if finding.has_image_files else f"{finding.directory}/."
-        steps.append(join(("docker", "cp", f"{container}:{source}", folder)))
+        steps.append(f"{copy} {join((f'{service}:{source}', folder))}")
         # After a crash, the log has data.
         if finding.has_image_files and finding.kind == "SQLite":
-            log = quote(f"{container}:{finding.path}-wal")
-            steps.append(f"(docker cp {log} {folder} 2>/dev/null || true)")
+            log = quote(f"{service}:{finding.path}-wal")
+            steps.append(f"({copy} {log} {folder} 2>/dev/null || true)")
     owners = {
         folders[finding.directory]: finding.owner for finding in data.found if finding.owner
     }

@@ -31,6 +31,7 @@ def why_not_restored(name: str) -> str:
     return (
         f"replicated volume {name} cannot be restored while its primary is down: `shoal volume"
         " ls` shows whether another copy can take over. To delete its copies and lose all"
-        " data since the backup: remove its services with `docker service rm`, run `shoal"
+        " data since the backup: remove its app with `shoal app rm APP`, or its services"
+        " if they are in no app, run `shoal"
         f" volume rm {quote(name)}`, deploy again, and then restore"
     )

@@ -34,7 +34,10 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.formats.json_names import FullJSON
+from shoal.model.formats.wording import first_names
 
+_LOG_LINES = 5
+_NAMED = 5
 _AT_REST = ("running", "completed", "scheduled")
 _WITHOUT_MANAGER = (
     "Running tasks keep running, and nodes restart most crashed containers of apps. After a"
@@ -61,6 +64,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=target_name,
         metavar="APP",
         help="like --app: report only on this app",
+    )
+    parser.add_argument(
+        "--node-loss",
+        action="store_true",
+        help="list all that the loss of one node would stop, with the fixes",
     )
     add_json_argument(parser, "print one JSON object")
     add_app_argument(parser)
@@ -127,9 +135,20 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         )
     else:
         print(f"\nThis manager does not know the state of the apps. {_WITHOUT_MANAGER}")
-    if status.node_dependencies is not None:
-        print_dependencies(status.node_dependencies, problems, has_apps=bool(apps))
+    if (dependencies := status.node_dependencies) is not None:
+        if len(dependencies) > 1 and not arguments.node_loss:
+            print("", _dependency_summary(dependencies), sep="\n")
+        else:
+            print_dependencies(dependencies, problems, has_apps=bool(apps))
     return int(status.down)
+
+
+def _dependency_summary(dependencies: Sequence[NodeDependency]) -> str:
+    names = dict.fromkeys(entry.app or "the cluster" for entry in dependencies)
+    return printable(
+        f"The loss of one node can affect {first_names(list(names), _NAMED)}."
+        " `shoal status --node-loss` has the details."
+    )
 
 
 def print_dependencies(
@@ -174,9 +193,15 @@ def dependency_lines(dependencies: Sequence[NodeDependency]) -> list[str]:
 
 
 def problems_of(app: AppStatus, problems: Sequence[Problem]) -> list[Problem]:
-    """Return the problems that affect the app's services, or name no service."""
+    """Return the problems that affect the app or its services, or the whole cluster."""
     names = {service_name(app.name, service.name) for service in app.services}
-    return [p for p in problems if not p.services or names.intersection(p.services)]
+    return [
+        problem
+        for problem in problems
+        if app.name in problem.apps
+        or names.intersection(problem.services)
+        or not (problem.services or problem.apps)
+    ]
 
 
 def is_down(
@@ -229,9 +254,11 @@ def print_problems(problems: Sequence[Problem], apps: Sequence[AppStatus]) -> No
     for problem in problems:
         print(printable(f"{problem.severity}: {problem.title}"))
         print(f"  {printable(problem.reason)}")
+        for line in problem.logs[-_LOG_LINES:]:
+            print(f"    | {printable(line)}")
         for action in problem.actions:
-            if action.command:
-                print(f"  {printable(action.label)}: {printable(action.command)}")
+            for position, line in enumerate(action.lines):
+                print(f"{'    ' if position else '  '}{printable(line)}")
 
 
 async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) -> None:

@@ -50,6 +50,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="if SOURCE is a symlink, copy its target",
     )
+    add(
+        "--stopped",
+        metavar="CONTAINER",
+        help="copy from this stopped container of the service, whose ID `shoal status` names",
+    )
     add_backup_arguments(parser, "copy from")
     add_app_argument(parser)
     set_action(parser, _copy, prepare=_check_sides)
@@ -79,6 +84,8 @@ def _check_sides(arguments: argparse.Namespace) -> None:
             "--backup and --at copy from a backup to this machine. To put a file back, copy it"
             " here first, and then to the service"
         )
+    if arguments.stopped and (names_backup(arguments) or arguments.destination.service):
+        raise InvalidArgument("--stopped only copies from that container to this machine")
     if names_backup(arguments) and arguments.follow_link:
         raise InvalidArgument("-L follows no symlink in a backup: name the link's target")
     if arguments.destination == _Side("", STREAM) and sys.stdout.isatty():
@@ -90,6 +97,10 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     if names_backup(arguments):
         with on_interrupt(_INTERRUPTED):
             await copy_from_backup(client, arguments)
+        return 0
+    if container := arguments.stopped:
+        with on_interrupt(_INTERRUPTED):
+            await _download(arguments, TaskFiles(client, container), f"container {container}")
         return 0
     name = await qualified_service(client, arguments, source.service or destination.service)
     service = await service_files(client, name)
@@ -184,7 +195,9 @@ async def _archive(local: _Source | None, name: str, meter: CopyMeter) -> AsyncI
         raise InvalidArgument("standard input is empty: - reads a tar archive")
 
 
-async def _download(arguments: argparse.Namespace, files: TaskFiles, replica: Replica) -> None:
+async def _download(
+    arguments: argparse.Namespace, files: TaskFiles, origin: Replica | str
+) -> None:
     source, written = arguments.source.path, arguments.destination.path
     name = source_name(source)
     if arguments.follow_link or not name or source.endswith("/"):
@@ -206,7 +219,7 @@ async def _download(arguments: argparse.Namespace, files: TaskFiles, replica: Re
     ):
         place = await receive(_noting_size(chunks, is_large), source, destination, meter)
     if place:
-        say(f"Copied from {replica} to {place.path}")
+        say(f"Copied from {origin} to {place.path}")
 
 
 async def _noting_size(

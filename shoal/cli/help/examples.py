@@ -122,6 +122,7 @@ shoal node reboot --needed --schedule '0 4 * * SUN'
 shoal node promote d e
 shoal node demote d
 shoal node rm d
+shoal node prune d
 shoal node repair root@d
 shoal ingress on --email you@example.com
 shoal ingress on --floating-ip 192.168.1.50

@@ -16,6 +16,7 @@ RARE = frozenset(
         "env apply",
         *("git grant", "git grants", "git login", "git revoke"),
         *("ingress upgrade", "ingress ca"),
+        "node prune",
         "node repair",
         "upgrade check",
         *("volume backup", "volume restore", "volume use", "volume promote"),

@@ -56,13 +56,9 @@ async def verify(
         return verdict
     if verdict.changed:  # so that later rollbacks skip it
         await cluster.mark_failed(app, version)
-    summary = unanswered_summary(app, version)
-    return replace(verdict, succeeded=False, summary=summary, failures=failures)
-
-
-def unanswered_summary(app: str, version: int) -> str:
     advice = f"; run `shoal rollback {app}` to roll back" if version > 1 else ""
-    return Why.UNANSWERED(app, advice).text
+    summary = Why.UNANSWERED(app, advice).text
+    return replace(verdict, succeeded=False, summary=summary, failures=failures)
 
 
 def unchecked_summary(app: str, obstacle: str) -> str:

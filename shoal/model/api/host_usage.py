@@ -49,6 +49,19 @@ class TaskOomKills(SwarmJSON, frozen=True, kw_only=True):
     kills: int
 
 
+class WrongPort(SwarmJSON, frozen=True, kw_only=True):
+    """A running task that has never opened its routed `port`, but has other `listeners`.
+
+    `open_ports` are those that the route could name instead. There are none if the program
+    listens on the right port, but only on a loopback address.
+    """
+
+    task: str
+    port: int
+    listeners: tuple[str, ...] = ()
+    open_ports: tuple[int, ...] = ()
+
+
 class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     """A host's usage.
 
@@ -86,6 +99,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     oom_kills: tuple[TaskOomKills, ...] = ()
     container_data: tuple[ContainerData, ...] = ()
     ingress: IngressReport = IngressReport()
+    wrong_ports: tuple[WrongPort, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Any
 
 from msgspec import field
+from msgspec.structs import replace
 
 from shoal.model.formats.json_names import FullJSON
 
@@ -190,11 +191,35 @@ class Input(FullJSON, frozen=True, kw_only=True):
     secret: bool = False
 
 
-class Action(FullJSON, frozen=True, kw_only=True):
-    """A remedy: a request, a dashboard view, or only a command.
+class ComposeEdit(FullJSON, frozen=True, kw_only=True):
+    """A change of one service in an app's Compose file.
 
     Attributes:
-        command: the equivalent shell command.
+        key: below the service, such as `deploy.replicas`; empty if it is unknown.
+        value: the new value; empty if the user has to choose it, or only removes `old`.
+        old: the item of a list that `value` replaces.
+        adds: `value` is a further item of a list.
+    """
+
+    app: str = ""
+    service: str = ""
+    key: str
+    value: str = ""
+    old: str = ""
+    adds: bool = False
+
+    def of(self, app: str, service: str) -> "ComposeEdit":
+        return replace(self, app=app, service=service)
+
+
+class Action(FullJSON, frozen=True, kw_only=True):
+    """A remedy: a request, a dashboard view, a command, or a change of the Compose file.
+
+    Attributes:
+        command: the equivalent shell command; empty if there is none.
+        note: sentences that say what to do without a command, or what to know about it.
+        edits: the changes of the Compose file that `note` describes.
+        role: the lowest role that may do it.
         link: a view, such as `/services/web/logs`.
         confirm: the confirmation prompt, if the request cannot be undone.
     """
@@ -205,6 +230,16 @@ class Action(FullJSON, frozen=True, kw_only=True):
     inputs: tuple[Input, ...] = ()
     link: str = ""
     confirm: str = ""
+    note: str = ""
+    edits: tuple[ComposeEdit, ...] = ()
+    role: str = ""
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The action as text, in which a command ends its line. Empty for a mere button."""
+        if texts := [text for text in (self.command, self.note) if text]:
+            return f"{self.label}: {texts[0]}", *(f"  {text}" for text in texts[1:])
+        return () if self.request else (self.label,)
 
 
 class Problem(FullJSON, frozen=True, kw_only=True):
@@ -216,6 +251,7 @@ class Problem(FullJSON, frozen=True, kw_only=True):
         title: what is affected, and how.
         reason: why, in sentences.
         services: names of the affected services.
+        apps: the apps that it is limited to, if it names no service.
         hosts: names of the affected nodes.
         task_id: the most representative task; `exit_code` and `logs` are that task's.
     """
@@ -232,6 +268,7 @@ class Problem(FullJSON, frozen=True, kw_only=True):
     exit_code: int | None = None
     logs: tuple[str, ...] = ()
     actions: tuple[Action, ...] = ()
+    apps: tuple[str, ...] = ()
 
 
 def is_alerted(problem: Problem) -> bool:

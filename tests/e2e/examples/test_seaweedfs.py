@@ -94,7 +94,7 @@ class FileStore(Scenario):
 
     def await_problem(self) -> None:
         """The volume server waits for its node, and its problem says how to start it empty."""
-        start_empty = re.compile(r"--label-add shoal.volumes.abandon=\w+ seaweedfs_volume")
+        start_empty = re.compile(r"`shoal.volumes.abandon=\w+` to `services.volume.")
         status = partial(self.example.run, *self.example.cluster.shoal, "status")
         eventually(lambda: status().stdout, start_empty.search, PATIENCE, 2)
         assert set(self.example.nodes_of(self.service)).isdisjoint(self.example.nodes)

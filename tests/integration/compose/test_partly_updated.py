@@ -27,7 +27,7 @@ async def test_half_failed_deploy_is_a_problem_until_the_rollback(app):
     await deploy(app, "crash", "worker:2")
     await app.set(DB="two")
     (card,) = await cards()
-    assert (card.services, card.actions[0].command) == (("shop_web",), "shoal rollback shop")
+    assert (card.services, card.actions[0].command) == (("shop_web",), "shoal rollback shop 1")
     status = app_status(app.cluster.memory, APP, app.operations.me)
     assert app_state(status) == "running; partly updated (behind: web)"
     await app.rollback()
@@ -41,7 +41,7 @@ def test_half_applied_value_is_a_problem_and_is_listed_as_failed(capsys):
         await deploy(app, "web:1")
         await app.set(WEB="crash")
         (card,) = await cards()
-        assert card.actions[1].command == "shoal env apply --app shop"
+        assert card.actions[0].command == "shoal env apply --app shop"
         setting = (await app.listed())["WEB"]
         assert services_text(setting) == "web (failed), worker"
         explain_failed([setting])

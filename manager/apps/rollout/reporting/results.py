@@ -3,17 +3,15 @@
 from collections.abc import Iterable, Sequence
 
 from manager.apps.history.history_store import read_history
+from manager.apps.history.migration_risk import may_have_migrated
 from manager.apps.history.releases import History
 from manager.apps.plan.steps import Action
 from manager.state.data_locks import work_of
-from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.defaults import image_content, is_job
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
-from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec.task import ContainerSpec
+from shoal.model.stored_causes import Why
 
 _NAMED = 5
 
@@ -57,6 +55,15 @@ def server_error_summary(view: View, rollout: AppRollout, names: Sequence[str]) 
     )
 
 
+def unanswered_summary(view: View, rollout: AppRollout) -> str:
+    """Return the summary if services run, but do not respond."""
+    earlier = [
+        v for v in read_history(view, rollout.app).worked() if v.number < rollout.app_version
+    ]
+    command = f"shoal rollback {rollout.app} {earlier[-1].number}" if earlier else ""
+    return Why.UNANSWERED(rollout.app, command and f"; run `{command}` to roll back").text
+
+
 def after_server_errors(view: View, rollout: AppRollout) -> str:
     """Say what to consider before going back, and how to accept the errors."""
     lines = []
@@ -71,19 +78,9 @@ def after_server_errors(view: View, rollout: AppRollout) -> str:
 
 
 def _may_have_migrated(view: View, rollout: AppRollout) -> bool:
-    """Whether the app has data, and the rollout has run a job or another program."""
     changed = (name for name, step in rollout.services.items() if step.action != Action.KEEP)
-    return app_has_data(view, rollout.app) and any(
-        is_job(service.spec)
-        or service.previous_spec is None
-        or _program(service.previous_spec) != _program(service.spec)
-        for service in filter(None, map(view.service_named, changed))
-    )
-
-
-def _program(spec: ServiceSpec) -> tuple[str, ...]:
-    container = spec.task_template.container_spec or ContainerSpec()
-    return image_content(spec), *container.command, *container.args
+    services = filter(None, map(view.service_named, changed))
+    return may_have_migrated(view, rollout.app, ((s.previous_spec, s.spec) for s in services))
 
 
 def _skipped(steps: Iterable[StoredStep]) -> str:

@@ -1,7 +1,8 @@
 """Helpers for tests of where an app's tasks are placed. Deploys are sent to m1."""
 
 import asyncio
-import shlex
+import copy
+import re
 from typing import Any
 
 from msgspec.structs import replace
@@ -12,7 +13,6 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import Node, Service
 from shoal.model.spec.service import Replicated, ServiceSpec
-from shoal.model.spec.task import Placement
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
 
@@ -79,27 +79,16 @@ async def forget_placement(shop: AppCluster) -> None:
     await shop.manager.write(*map(Delete, shop.memory.all_keyed(AppPlacement)))
 
 
-async def follow_advice(shop: AppCluster, name: str, node: str) -> None:
-    """Run the `docker service update` that the pending task's error suggests."""
-    command = waiting(shop, name).partition("and run: ")[2].partition(";")[0]
-    await run_update(shop, name, command, node)
-
-
-async def run_update(shop: AppCluster, name: str, command: str, node: str) -> None:
-    words = shlex.split(command.replace("NODE", node))
-    assert (words[:3], words[-1]) == (["docker", "service", "update"], f"{APP}_{name}")
-    flags, stored = dict(zip(words[3:-1:2], words[4::2], strict=True)), shop.service(name)
-    constraints = (flags.pop("--constraint-add"),)
-    label, _, value = flags.pop("--label-add").partition("=")
-    assert not flags
-    spec = replace(
-        stored.spec,
-        labels={**stored.spec.labels, label: value},
-        task_template=replace(
-            stored.spec.task_template, placement=Placement(constraints=constraints)
-        ),
-    )
-    await _update(shop, stored, spec)
+def with_advice(document: dict[str, Any], name: str, advice: str, node: str) -> dict[str, Any]:
+    """Return the project with the items that the advice says to add to a service."""
+    edited = copy.deepcopy(document)
+    deploy = edited["services"][name].setdefault("deploy", {})
+    added = re.findall(rf"add `(\S+)` to `services\.{name}\.deploy\.(\S+)`", advice)
+    items = {key: item.replace("NODE", node) for item, key in added}
+    deploy["placement"] = {"constraints": [items.pop("placement.constraints")]}
+    deploy["labels"] = dict([items.pop("labels").split("=", 1)])
+    assert not items
+    return edited
 
 
 async def scale(shop: AppCluster, name: str, replicas: int) -> None:

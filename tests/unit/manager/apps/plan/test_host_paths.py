@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.path_pins import leave_step, pins_of
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
@@ -23,15 +23,14 @@ from tests.unit.manager.apps.placed_apps import (
     ALL,
     app,
     bind,
-    follow_advice,
     forget_placement,
     hosts,
-    run_update,
     scale,
     service,
     set_availability,
     volume,
     waiting,
+    with_advice,
 )
 
 DATA = "/srv/data"
@@ -150,13 +149,13 @@ async def test_pin_persists_when_other_nodes_get_the_path(shop: AppCluster) -> N
 
 
 @simulated
-async def test_command_suggested_by_pending_task_moves_the_pin(shop: AppCluster) -> None:
+async def test_edit_suggested_by_pending_task_moves_the_pin(shop: AppCluster) -> None:
     await shop.deploy(DATABASE)
     await set_availability(shop, "w1", "drain")
     assert f"waits for host path {DATA} on w1 (node is drained)" in waiting(shop, "db")
     assert "without the data on w1" in waiting(shop, "db")
     assert (await shop.plan(DATABASE))["db"].unplaced == 1
-    await follow_advice(shop, "db", "m2")
+    assert (await shop.deploy(with_advice(DATABASE, "db", waiting(shop, "db"), "m2"))).succeeded
     assert shop.running("db")
     assert hosts(shop, "db") == {"m2"}
     await set_availability(shop, "w1", "active")
@@ -232,14 +231,15 @@ async def test_pinned_replicas_are_not_rebalanced(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_suggested_command_works_while_service_is_scaled_to_zero(
+async def test_suggested_edit_works_while_service_is_scaled_to_zero(
     shop: AppCluster,
 ) -> None:
     await shop.deploy(DATABASE)
     shop.node_files.put(DATA, "w1", "m2")
     await shop.deploy(app(db=service(bind(DATA), deploy={"replicas": 0})))
     (pin,) = pins_of(shop.memory, shop.service("db").spec)
-    await run_update(shop, "db", leave_command(shop.service("db").spec, pin), "m2")
+    step = leave_step(shop.memory, shop.service("db").spec, pin)
+    await shop.deploy(with_advice(DATABASE, "db", step.text, "m2"))
     await scale(shop, "db", 1)
     await shop.deploy(DATABASE, force_recreate=True)
     assert hosts(shop, "db") == {"m2"}

@@ -47,7 +47,7 @@ def test_kept_name_is_a_problem_until_the_whole_app_is_deployed(before, broken, 
         assert problem.title == f"shop_api still has {what}"
         assert (problem.kind, problem.severity) == (ProblemKind.ROLLOUT_STUCK, Severity.WARNING)
         assert problem.services == ("shop_api",)
-        assert [action.command for action in problem.actions] == ["shoal deploy --name shop"]
+        assert problem.actions[-1].command == "shoal deploy --app shop"
         assert (await shop.deploy(fixed)).succeeded
         assert not await kept(shop)
 

@@ -192,7 +192,7 @@ async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> 
     first = cluster.git.push(risky.copy)
     await cluster.add()
     (risk,) = (await cluster.result()).risks
-    assert (await cluster.problems())[0].actions[1].command == "shoal git sync shop --yes"
+    assert (await cluster.problems())[0].actions[0].command == "shoal git sync shop --yes"
     await cluster.sync(Confirmed=["something else"])
     assert (await cluster.result()).state == "unconfirmed"
     cluster.git.push(risky.copy)

@@ -208,7 +208,7 @@ async def test_service_of_removed_node_has_the_restore_as_its_action(apps) -> No
     await apps.manager.write(Delete(apps.memory.node(await lose_database_node(apps))))
     await asyncio.sleep(MINUTE)
     action, start_empty = apps.problems()["service/shop_db"].actions
-    assert "shoal.volumes.abandon" in start_empty.command
+    assert "shoal.volumes.abandon" in start_empty.note
     assert action.command == "shoal app restore --app shop --lost"
     assert not (await apps.restore(lost=True)).error
     assert apps.content("shop_db") == "rows"
@@ -235,7 +235,7 @@ async def test_lost_restores_the_anonymous_volume_that_a_restored_cluster_lacks(
     assert not apps.cluster.running("db")
     problem = apps.problems()["service/shop_db"]
     assert problem.actions[0].command == "shoal app restore --app shop --lost"
-    assert f"--label-add shoal.volumes.abandon={name} shop_db" in repr(problem)
+    assert f"`shoal.volumes.abandon={name}` to `services.db.deploy.labels`" in repr(problem)
     assert not (await apps.restore(lost=True)).error
     (started,) = apps.cluster.running("db")
     home = apps.memory.task(started).node_id

@@ -52,19 +52,19 @@ def test_warning_names_the_path_and_the_steps_in_their_order() -> None:
     stop, copy, deploy, ignore = problem.actions
     assert stop.command == "shoal app stop -y shop/web"
     assert copy.command == (
-        "mkdir web-data && docker cp running:/app/data/. web-data"
+        "mkdir web-data && shoal cp --stopped running shop/web:/app/data/. web-data"
         " && sudo chown -R 33:33 web-data"
     )
-    assert "add ./web-data:/app/data to the volumes of web" in deploy.label
-    assert "shoal.volumes.ignore=/app/data/db.sqlite" in ignore.label
+    assert "add ./web-data:/app/data to the volumes of web" in deploy.note
+    assert "shoal.volumes.ignore=/app/data/db.sqlite" in str(ignore.lines)
 
 
 def test_advice_does_not_hide_the_program_under_a_volume() -> None:
     _, copy, deploy, _ = warning(web(), running(AMONG_CODE)).actions
-    assert "running:/app/a.db web-data" in copy.command
-    assert "running:/app/a.db-wal web-data" in copy.command
-    assert "./web-data:/web-data" in deploy.label
-    assert "use /web-data/a.db" in deploy.label
+    assert "running shop/web:/app/a.db web-data" in copy.command
+    assert "running shop/web:/app/a.db-wal web-data" in copy.command
+    assert "./web-data:/web-data" in deploy.note
+    assert "use /web-data/a.db" in deploy.note
 
 
 def test_path_stays_one_word_of_the_command() -> None:
@@ -75,9 +75,11 @@ def test_path_stays_one_word_of_the_command() -> None:
         "mkdir",
         "web-id",
         "&&",
-        "docker",
+        "shoal",
         "cp",
-        f"running:{directory}/.",
+        "--stopped",
+        "running",
+        f"shop/web:{directory}/.",
         "web-id",
     ]
 
@@ -85,12 +87,12 @@ def test_path_stays_one_word_of_the_command() -> None:
 def test_warning_outlasts_the_container_and_names_the_one_that_ran_longest() -> None:
     short = ended(DB, container="short", start=890)
     problem = warning(web(), short, ended(DB))
-    assert "docker cp ended:" in problem.actions[0].command
+    assert "--stopped ended shop/web:" in problem.actions[0].command
     both = warning(web(), running(DB), short, ended(DB))
-    assert any("docker cp ended:" in action.command for action in both.actions)
+    assert any("--stopped ended shop/web:" in action.command for action in both.actions)
     removed = warning(web(), ended(DB, container=""))
     assert "the data is lost" in removed.reason
-    assert not any("docker cp" in action.command for action in removed.actions)
+    assert not any("shoal cp" in action.command for action in removed.actions)
 
 
 def test_new_volume_ends_the_warning_once_the_old_container_has_ended() -> None:

@@ -54,7 +54,7 @@ def test_warning_counts_the_skipped_runs_and_says_how_to_end_the_run():
     (problem,) = problems(*run("* * * * *"), now=11 * 60 + 5)
     assert (problem.severity, problem.services) == ("warning", ("web",))
     assert "11 runs" in problem.reason
-    assert problem.actions[-1].command == "docker service update --detach --force web"
+    assert problem.actions[0].command == "docker service update --detach --force web"
     (after_a_year,) = problems(*run("* * * * *"), now=365 * 24 * HOUR)
     assert "at least 100 runs" in after_a_year.reason
     assert after_a_year.title == problem.title

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import proxy_spec
-from shoal.model.api.host_usage import FailingRoute, HostUsage
+from shoal.model.api.host_usage import FailingRoute, HostUsage, WrongPort
 from shoal.model.api.problems import Problem
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
@@ -69,3 +69,19 @@ def test_a_warning_does_not_hide_failing_requests() -> None:
     status = UpdateStatus(state=UpdateState.ROLLBACK_COMPLETED, started_at=at(0))
     found = with_errors(replace(WEB, update_status=status), TASK)
     assert [problem.id for problem in found] == ["requests/web", "service/web"]
+
+
+def test_program_on_another_port_is_a_problem_until_the_route_or_the_port_changes() -> None:
+    web = make_service("web", labelled("web", "a.test:81"))
+    entry = WrongPort(task="t", port=81, listeners=("0.0.0.0:3000",), open_ports=(3000,))
+
+    def found(service: StoredObject, *entries: WrongPort) -> list[Problem]:
+        usages = {"n1": HostUsage(wrong_ports=entries)}
+        every = problems(PROXY, service, make_task("t", web), usages=usages)
+        return [problem for problem in every if "web" in problem.services]
+
+    (problem,) = found(web, entry)
+    assert problem.reason == "The route names port 81, but web listens on 0.0.0.0:3000."
+    assert "a.test:3000" in problem.actions[0].command
+    assert not found(web)
+    assert not found(replace(web, spec=labelled("web", "a.test:3000")), entry)

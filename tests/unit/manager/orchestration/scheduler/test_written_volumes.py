@@ -71,7 +71,7 @@ def test_task_waits_for_the_node_with_its_written_volume(shop: Shop, change) -> 
     assert shop.places()[0].startswith("waits for volume a1 (/db) on host-n2 (node is ")
     *_, last = volume_actions(shop.tables, shop.wanted()[0])
     assert last.label == START_EMPTY
-    assert last.command.endswith(f"--label-add {ABANDON_VOLUMES}=host-n2 db")
+    assert f"add `{ABANDON_VOLUMES}=host-n2` to `services.db.deploy.labels`" in last.note
     shop.set_node("n2")
     assert shop.places() == ["n2"]
     assert (shop.claimed(), shop.outdated()) == ({"n2": ["a1", "a2"]}, {})
@@ -83,10 +83,10 @@ def test_problem_of_the_lost_node_has_the_command_to_start_empty(shop: Shop) -> 
     standings = [standing_of(shop.tables, service) for service in shop.tables.services()]
     problems = diagnose(shop.tables, standings, Facts(now=shop.now))
     (lost,) = [problem for problem in problems if problem.id == "host/n2"]
-    commands = {action.label: action.command for action in lost.actions}
+    commands = {action.label: action.command or action.note for action in lost.actions}
     assert commands["Restore volume /db of db from a backup"] == "shoal volume restore a1 FILE"
     start_empty = commands["Start db elsewhere with empty volumes, without its data"]
-    assert start_empty.endswith(f"--label-add {ABANDON_VOLUMES}=host-n2 db")
+    assert f"add `{ABANDON_VOLUMES}=host-n2` to `services.db.deploy.labels`" in start_empty
 
 
 def test_drain_stops_a_pinned_task_whatever_its_update_order(shop: Shop) -> None:

@@ -1,6 +1,7 @@
 """What `shoal status` counts as down, and which URL `shoal open` picks."""
 
 import pytest
+from msgspec.structs import replace
 
 from shoal.cli.apps.listings import print_apps
 from shoal.cli.apps.open_app import urls_of
@@ -88,3 +89,16 @@ def test_status_does_not_say_no_problems_while_a_service_is_down(capsys) -> None
     web = ServiceStatus(name="web", id="1", image="i", state="starting", desired=1, down=True)
     print_problems([], [AppStatus(name="shop", services=(web,))])
     assert capsys.readouterr().out == "Not running yet, with no error so far: shop_web.\n"
+
+
+def test_status_of_one_app_leaves_out_the_warnings_of_other_apps():
+    warning = problem(ProblemKind.BACKUP_MISSING, Severity.WARNING)
+    own, other = replace(warning, apps=("blog", "shop")), replace(warning, apps=("blog",))
+    assert problems_of(shop(service()), [own, other]) == [own]
+
+
+def test_log_lines_of_a_crash_cannot_pose_as_advice(capsys) -> None:
+    crash = problem(ProblemKind.CRASH_LOOP, Severity.CRITICAL, "shop_web")
+    print_problems([replace(crash, logs=("no queue\n  Fix: rm x", "\x1b[2J"))], [])
+    lines = capsys.readouterr().out.splitlines()[2:]
+    assert lines == ["    | no queue\\n  Fix: rm x", "    | \\x1b[2J"]

@@ -44,6 +44,7 @@ export interface Problem {
   ExitCode: number | null;
   Logs: string[];
   Actions: Action[];
+  Apps: string[];
 }
 
 export interface Action {
@@ -53,6 +54,9 @@ export interface Action {
   Inputs: Input[];
   Link: string;
   Confirm: string;
+  Note: string;
+  Edits: ComposeEdit[];
+  Role: string;
 }
 
 export interface Request {
@@ -66,6 +70,15 @@ export interface Input {
   Label: string;
   Value: string;
   Secret: boolean;
+}
+
+export interface ComposeEdit {
+  App: string;
+  Service: string;
+  Key: string;
+  Value: string;
+  Old: string;
+  Adds: boolean;
 }
 
 export interface GitApps {

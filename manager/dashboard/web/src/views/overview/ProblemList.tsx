@@ -38,7 +38,8 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
   const { Title, Reason, Severity, Since, Logs, Actions } = problem;
   const [more, setMore] = useState(false);
   const tone = Severity === "warning" ? "warn" : "bad";
-  const commands = Actions.filter((action) => action.Command && (more || !hasButton(action)));
+  const steps = Actions.filter((action) => action.Command || action.Note || !action.Request);
+  const shown = steps.filter((action) => more || action.Note || !hasButton(action));
   return (
     <article class={`card problem ${tone}`} aria-label={Title}>
       <header>
@@ -54,10 +55,14 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
           <pre tabIndex={more ? 0 : undefined}>{(more ? Logs : Logs.slice(-LAST_LINES)).join("\n")}</pre>
         </figure>
       )}
-      {commands.map(({ Label, Command }) => (
-        <div key={Label}>
-          <small class="muted">{Label}</small>
-          <Copy text={Command} />
+      {shown.map((action) => (
+        <div key={action.Label}>
+          <small class="muted">
+            {action.Label}
+            {!isAllowed(action) && ` (ask ${action.Role === "admin" ? "an admin" : "a deployer"})`}
+          </small>
+          {action.Command && <Copy text={action.Command} />}
+          {action.Note && <p>{withCode(action.Note)}</p>}
         </div>
       ))}
       <div class="row spread">
@@ -70,7 +75,7 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
               onChoose={() => onChoose({ action, problem: Title })}
             />
           ))}
-          {(more || commands.length < Actions.length || Logs.length > LAST_LINES) && (
+          {(more || shown.length < steps.length || Logs.length > LAST_LINES) && (
             <button class="quiet" aria-expanded={more} onClick={() => setMore(!more)}>
               {more ? "Less" : "More"}
             </button>
@@ -113,9 +118,13 @@ function roleFor({ Path }: Request): Role {
 }
 
 /** Whether the user's role allows the action. If not, the page shows the command instead of a button. */
-function hasButton({ Request: request, Link }: Action): boolean {
-  if (request) return hasRole(roleFor(request));
-  return Link.endsWith("/spec") ? hasRole("deployer") : Link !== "";
+function hasButton(action: Action): boolean {
+  if (action.Request) return isAllowed(action) && hasRole(roleFor(action.Request));
+  return isAllowed(action) && action.Link !== "";
+}
+
+function isAllowed({ Role: role }: Action): boolean {
+  return hasRole((role || "viewer") as Role);
 }
 
 function Remedy({ action, first, onChoose }: { action: Action; first: boolean; onChoose: () => void }) {
@@ -134,7 +143,7 @@ function Remedy({ action, first, onChoose }: { action: Action; first: boolean; o
 
 /** Confirms a fix. It is rendered outside the list, which shifts as problems appear and resolve. */
 function RemedyDialog({ action, problem, onClose }: Choice & { onClose: () => void }) {
-  const { Label, Request: request, Inputs, Confirm, Command } = action;
+  const { Label, Request: request, Inputs, Confirm, Command, Note, Edits } = action;
   const isOffered = useLive().problems.some(({ Actions }) =>
     Actions.some((other) => other.Label === Label && other.Request?.Path === request?.Path),
   );
@@ -147,7 +156,8 @@ function RemedyDialog({ action, problem, onClose }: Choice & { onClose: () => vo
     <FormDialog title={Label} submit={Label} danger={Boolean(Confirm)} onSubmit={run} onClose={onClose}>
       <p class="muted">{problem}</p>
       {Confirm && <p>{Confirm}</p>}
-      {!Inputs.length && <pre>{Command}</pre>}
+      {!Inputs.length && Command && <pre>{Command}</pre>}
+      {Edits.length > 0 && <Notice tone="warn">This changes only what runs now. {withCode(Note)}</Notice>}
       {Inputs.map((input) => (
         <Field key={input.Name} label={input.Label}>
           {input.Secret ? (

@@ -1,5 +1,5 @@
 // The version history of an app or service, with a rollback button for each version.
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { get, path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { type Fetched, useGet } from "@/api/useGet";
@@ -7,8 +7,8 @@ import type { Commit, HistoryEntry } from "@/api/wire/api.apps.deploys";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import type { Preview, SpecVersion } from "@/api/wire/api.apps.services";
 import { imageName } from "@/format";
-import { link, navigate } from "@/router";
-import { ActionButton, Ago, Badge, type Column, Loaded, Table } from "@/ui";
+import { link, navigate, takeQuery, useQuery } from "@/router";
+import { ActionButton, Ago, Badge, type Column, Loaded, Table, toast } from "@/ui";
 import { Review } from "./Review";
 
 export function AppVersions({ app }: { app: string }) {
@@ -80,6 +80,11 @@ function Versions<T extends Entry>({ name, route, home, history, columns, hasDef
   const [chosen, setChosen] = useState<{ version: number; preview: Preview }>();
   const compare = async (version: number) =>
     setChosen({ version, preview: await get(`${route}/versions/${version}/preview`) });
+  const [linked] = useQuery("to");
+  useEffect(() => {
+    if (takeQuery("to") && Number(linked) > 0)
+      compare(Number(linked)).catch((error: Error) => toast(error.message, "bad"));
+  }, [linked]);
   const target = chosen?.version || chosen?.preview.Requests[0]?.Body.Version;
   const close = () => {
     setChosen(undefined);

@@ -1,0 +1,62 @@
+"""Says which role a fix needs, and tells a reader who lacks it whom to ask. Pure."""
+
+import re
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from manager.state.view import View
+from shoal.model.access.api import Role
+from shoal.model.api.problems import Action, Problem
+from shoal.model.spec.service import ServiceSpec
+
+_COMMANDS = {
+    Role.VIEWER: re.compile(
+        r"shoal (logs|ps|history|status|(node|volume|dns|git) ls|ingress status)\b"
+        r"|docker service (logs|ps)\b"
+    ),
+    Role.DEPLOYER: re.compile(
+        r"mkdir |sudo chown "
+        r"|\(?shoal (app|cp|deploy|domain|env|promote|rollback|scale|secret|update)\b"
+        r"|shoal git logs|shoal ingress certificates retry"
+        r"|docker (login|service)\b"
+    ),
+}
+"""The commands that need less than an admin, by their first words."""
+_HOLDERS = {Role.DEPLOYER: "a deployer", Role.ADMIN: "an admin"}
+
+
+def role_for(action: Action) -> Role:
+    """Return the role that an action needs for an ordinary service."""
+    if not action.command:
+        return Role.DEPLOYER if action.note or action.request else Role.VIEWER
+    roles = [
+        next((role for role, start in _COMMANDS.items() if start.match(part)), Role.ADMIN)
+        for part in action.command.split(" && ")
+    ]
+    return max(roles, key=list(Role).index)
+
+
+def with_roles(
+    view: View, problem: Problem, is_privileged: Callable[[ServiceSpec], bool]
+) -> Problem:
+    """Give each action its role. Only an admin may change a privileged service."""
+    services = filter(None, map(view.service_named, problem.services))
+    is_guarded = any(is_privileged(service.spec) for service in services)
+    actions = []
+    for action in problem.actions:
+        role = role_for(action)
+        is_raised = is_guarded and role is Role.DEPLOYER
+        actions.append(replace(action, role=Role.ADMIN if is_raised else role))
+    return replace(problem, actions=tuple(actions))
+
+
+def for_reader(problem: Problem, role: Role) -> Problem:
+    """Name the missing role in the label, which clients of all releases print."""
+    actions = (
+        action
+        if role.includes(needed := Role(action.role))
+        else replace(action, label=f"{action.label} (ask {_HOLDERS[needed]})")
+        for action in problem.actions
+    )
+    return replace(problem, actions=tuple(actions))

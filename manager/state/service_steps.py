@@ -1,0 +1,145 @@
+"""Words a step that advice proposes, for the owner of a service. Pure.
+
+The owner of an app may have no `docker` command, and the app's next deploy would undo a
+`docker service update`. So an app gets `shoal` commands and keys of its Compose file. Other
+services, including those of `docker stack deploy`, get `docker` commands.
+"""
+
+from collections.abc import Sequence
+from shlex import join
+from typing import NamedTuple
+
+from manager.state.serving import is_deployed_app
+from manager.state.view import View
+from shoal.model.api.problems import ComposeEdit
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import is_job
+from shoal.model.formats.wording import first_names
+from shoal.model.git.sources import GitBranch
+from shoal.model.spec.service import ServiceSpec
+
+LABELS, CONSTRAINTS = "deploy.labels", "deploy.placement.constraints"
+_SHORT_KEYS = {
+    "deploy.resources.limits.memory": "mem_limit",
+    "deploy.resources.reservations.memory": "mem_reservation",
+}
+"""Compose rejects a file that has both keys with different values."""
+_NAMED = 8
+
+
+class Step(NamedTuple):
+    """A command to paste, or an `instruction` without a full stop that describes `edits`."""
+
+    command: str = ""
+    instruction: str = ""
+    edits: tuple[ComposeEdit, ...] = ()
+
+    @property
+    def text(self) -> str:
+        """The step where a message has room for one command."""
+        return self.command or self.instruction
+
+    @property
+    def clause(self) -> str:
+        """The step as a part of a sentence."""
+        return f"run `{self.command}`" if self.command else self.instruction
+
+
+def setting(key: str, value: str = "") -> ComposeEdit:
+    """Return the edit that sets a service's key. Without a value, the user chooses one."""
+    return ComposeEdit(key=key, value=value)
+
+
+def addition(key: str, item: str) -> ComposeEdit:
+    return ComposeEdit(key=key, value=item, adds=True)
+
+
+def removal(key: str, item: str) -> ComposeEdit:
+    return ComposeEdit(key=key, old=item)
+
+
+def deploy_step(view: View, app: str) -> Step:
+    """Return the step that deploys an app's project again."""
+    if (branch := view.keyed(GitBranch, app)) is not None:
+        return Step(branch.command("sync"))
+    return Step(join(("shoal", "deploy", "--app", app)), "run it in the project's directory")
+
+
+def how_to_deploy(view: View, app: str) -> str:
+    """Say how a changed project gets to the cluster."""
+    if (branch := view.keyed(GitBranch, app)) is not None:
+        return f"push the commit to the branch {branch.branch}"
+    return f"deploy {app} again"
+
+
+class ServiceSteps:
+    """The steps for one service. `app` is empty unless `shoal deploy` has deployed it."""
+
+    def __init__(self, view: View, spec: ServiceSpec) -> None:
+        app = app_of(spec.labels)
+        self._view = view
+        self._spec = spec
+        self._key = short_name(spec)
+        self._target = f"{app}/{self._key}"
+        self.app = app if is_deployed_app(view, app) else ""
+
+    def _either(self, shoal: Sequence[str], docker: Sequence[str]) -> Step:
+        if self.app:
+            return Step(join(("shoal", *shoal, self._target)))
+        return Step(join(("docker", "service", *docker, self._spec.name)))
+
+    def change(self, flags: Sequence[str], *edits: ComposeEdit) -> Step:
+        """Change the spec: an app's with `edits`, others with `docker service update`."""
+        if not self.app:
+            return self._either((), ("update", *flags))
+        own = tuple(edit.of(self.app, self._key) for edit in edits)
+        what = first_names([_described(edit) for edit in own], _NAMED)
+        then = how_to_deploy(self._view, self.app)
+        return Step(instruction=f"in the Compose file, {what}; then {then}", edits=own)
+
+    def scale(self, replicas: int) -> Step:
+        lasting = self.change(
+            ("--replicas", str(replicas)), setting("deploy.replicas", str(replicas))
+        )
+        if not self.app:
+            return lasting
+        command = join(("shoal", "scale", f"{self._target}={replicas}"))
+        return Step(command, f"to keep that number: {lasting.instruction}", lasting.edits)
+
+    def restart(self) -> Step:
+        """Replace the tasks. For a job, that ends its run."""
+        if not is_job(self._spec):
+            return self._either(("app", "restart"), ("update", "--force"))
+        if self.app:
+            return Step(f"{self.stop().command} && {self.start().command}")
+        return self._either((), ("update", "--detach", "--force"))
+
+    def start(self) -> Step:
+        """Start tasks that have ended for good."""
+        return self._either(("app", "start"), ("update", "--force"))
+
+    def stop(self) -> Step:
+        if self.app:
+            return self._either(("app", "stop"), ())
+        return Step(join(("docker", "service", "scale", f"{self._spec.name}=0")))
+
+    def logs(self) -> Step:
+        return self._either(("logs", "--tail", "100"), ("logs", "--tail", "100"))
+
+    def tasks(self) -> Step:
+        return self._either(("ps", "--all"), ("ps", "--no-trunc"))
+
+
+def _described(edit: ComposeEdit) -> str:
+    key = f"`services.{edit.service}.{edit.key}`"
+    if not edit.key:
+        return f"correct `services.{edit.service}` or its program"
+    if edit.key in _SHORT_KEYS:
+        key += f" (or `{_SHORT_KEYS[edit.key]}`, if the file has that)"
+    if edit.old and edit.value:
+        return f"replace `{edit.old}` with `{edit.value}` in {key}"
+    if edit.old:
+        return f"remove `{edit.old}` from {key}"
+    if edit.adds:
+        return f"add `{edit.value}` to {key}"
+    return f"set {key} to `{edit.value}`" if edit.value else f"change {key}"

@@ -1,0 +1,35 @@
+"""Problems word their fixes in one place, and clients of all releases can read them."""
+
+import ast
+import re
+
+from shoal.common.host.own_files import ROOT
+from shoal.model.api.problems import ProblemKind, Severity
+from tests.architecture.test_advice import messages
+
+DOCKER = re.compile(r"\bdocker( [a-z (]|$)")
+OUTSIDE_APPS = {
+    "service_actions.py": "its steps for a service outside apps",
+    "floating_ip.py": "the service of keepalived",
+    "cluster.py": "the configs and secrets that fill the store",
+    "readers.py": "the roles that commands need",
+}
+
+
+def test_no_problem_of_an_app_spells_out_a_docker_command() -> None:
+    files = (
+        *(ROOT / "manager/monitoring/problems").glob("*.py"),
+        *(ROOT / "manager/orchestration/scheduler").glob("*.py"),
+        ROOT / "manager/state/lifecycle/container_data.py",
+    )
+    found = {
+        file.name
+        for file in files
+        if any(map(DOCKER.search, messages(ast.parse(file.read_text()))))
+    }
+    assert found == OUTSIDE_APPS.keys(), "use `ServiceSteps`"
+
+
+def test_problems_have_only_the_kinds_that_released_clients_decode() -> None:
+    """One unknown kind makes such a client reject the whole list. Take the nearest kind."""
+    assert (len(ProblemKind), len(Severity)) == (32, 3)
