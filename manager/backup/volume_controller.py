@@ -140,7 +140,9 @@ class VolumeBackups:
             )
         ]
         if cancelled := self._running.take_cancelled():
-            records = (self._view.keyed(VolumeBackupRecord, key) for key in cancelled)
+            # A cleanup keeps its `started_at`, by which it is resumed.
+            keys = (t.volume.key for t in cancelled if not (t.is_cleanup or t.is_test))
+            records = (self._view.keyed(VolumeBackupRecord, key) for key in keys)
             changes += (Update(replace(r, started_at=None)) for r in records if r is not None)
         else:
             self._start_test(tests)
@@ -262,8 +264,8 @@ class VolumeBackups:
                 self._start(schedule, together, max(map(times.__getitem__, together)))
 
     def _resume_cleanup(self, schedule: Schedule, volume: AppVolume, now: datetime) -> None:
-        if not self._running.wait_of(Turn(volume=volume)):
-            self._start(schedule, [volume], now)
+        start = JointStart([volume.key], now)
+        self._running.resume_cleanup(volume, partial(self._back_up, schedule, volume, start))
 
     def _head_start(
         self, schedule: Schedule, volume: AppVolume, record: VolumeBackupRecord, now: datetime

@@ -19,12 +19,13 @@ TEST = "restore test"
 
 
 class _Job(Struct, frozen=True, kw_only=True):
-    """`is_for_rollout`: a rollout has waited for it from its start."""
+    """`rollout` has waited for it from its start. `is_cleanup`: it only resumes a cleanup."""
 
     volume: AppVolume
     begun: float
     group: str = ""
-    is_for_rollout: bool = False
+    rollout: str = ""
+    is_cleanup: bool = False
 
 
 class RunningJobs:
@@ -35,7 +36,7 @@ class RunningJobs:
         self._jobs = jobs
         self._started: dict[str, _Job] = {}
         self._proved_long: set[str] = set()
-        self._cancelled: list[str] = []
+        self._cancelled: list[Turn] = []
 
     @property
     def tested(self) -> AppVolume | None:
@@ -47,8 +48,9 @@ class RunningJobs:
         return [self._turn(key, job) for key, job in self._started.items() if key != TEST]
 
     def serves_rollout_of(self, app: str) -> bool:
-        return any(
-            job.volume.app == app and job.is_for_rollout and not self._is_cleanup(key)
+        rollout = self._awaiting(app)
+        return bool(rollout) and any(
+            job.rollout == rollout and not self._is_cleanup(key)
             for key, job in self._started.items()
         )
 
@@ -69,7 +71,7 @@ class RunningJobs:
         return wait_of(due, running, memory)
 
     def wait_of_backup(self, volume: AppVolume) -> Wait | None:
-        expected, is_awaited = self._expected(volume), self._is_awaited(volume)
+        expected, is_awaited = self._expected(volume), bool(self._awaiting(volume.app))
         return self.wait_of(Turn(volume=volume, expected=expected, is_awaited=is_awaited))
 
     def cancel(self, turn: Turn) -> None:
@@ -77,12 +79,12 @@ class RunningJobs:
         key = TEST if turn.is_test else turn.volume.key
         self._jobs.cancel(key)
         del self._started[key]
-        self._cancelled.append(key)
+        self._cancelled.append(turn)
         if turn.is_long:
             self._proved_long.add(key)
 
-    def take_cancelled(self) -> list[str]:
-        """Return the keys of the jobs that have given way since the last call."""
+    def take_cancelled(self) -> list[Turn]:
+        """Return the jobs that have given way since the last call."""
         cancelled, self._cancelled = self._cancelled, []
         return cancelled
 
@@ -91,9 +93,15 @@ class RunningJobs:
             volume=volume,
             begun=monotonic(),
             group=group,
-            is_for_rollout=self._is_awaited(volume),
+            rollout=self._awaiting(volume.app),
         )
         self._jobs.start(volume.key, job)
+
+    def resume_cleanup(self, volume: AppVolume, job: Reconcile) -> None:
+        """Start an interrupted cleanup, if there is a place for a long job."""
+        if not self.wait_of(Turn(volume=volume, expected=LONG_SECONDS)):
+            self._started[volume.key] = _Job(volume=volume, begun=monotonic(), is_cleanup=True)
+            self._jobs.start(volume.key, job)
 
     def start_test(self, volume: AppVolume, job: Reconcile) -> None:
         self._started[TEST] = _Job(volume=volume, begun=monotonic())
@@ -103,12 +111,12 @@ class RunningJobs:
         age = monotonic() - job.begun
         if key == TEST:
             return Turn(volume=job.volume, age=age, is_test=True)
-        is_cleanup = self._is_cleanup(key)
+        is_cleanup = job.is_cleanup or self._is_cleanup(key)
         return Turn(
             volume=job.volume,
-            expected=self._expected(job.volume),
+            expected=LONG_SECONDS if job.is_cleanup else self._expected(job.volume),
             age=age,
-            is_awaited=self._is_awaited(job.volume) and not is_cleanup,
+            is_awaited=bool(self._awaiting(job.volume.app)) and not is_cleanup,
             is_cleanup=is_cleanup,
             group=job.group,
         )
@@ -118,9 +126,10 @@ class RunningJobs:
             return LONG_SECONDS
         return work_of_volume(self._view, volume.key).seconds
 
-    def _is_awaited(self, volume: AppVolume) -> bool:
-        work = awaited_work(self._view, volume.app)
-        return work is not None and work.stage is Stage.BACKUP
+    def _awaiting(self, app: str) -> str:
+        """Return the ID of the rollout that waits for the app's backup, or ""."""
+        work = awaited_work(self._view, app)
+        return work.rollout if work is not None and work.stage is Stage.BACKUP else ""
 
     def _is_cleanup(self, key: str) -> bool:
         record = self._view.keyed(VolumeBackupRecord, key)

@@ -110,6 +110,31 @@ async def test_backup_that_gave_way_resumes_when_a_long_one_ends(apps):
 
 
 @simulated
+async def test_check_that_gave_way_is_resumed(apps):
+    async def verify(_turn, **_):
+        await asyncio.sleep(10 * MINUTE)
+        checked.append(apps.now())
+
+    checked = []
+    await apps.deploy(app_with(*"abcde", on="w1"))
+    for volume in "abcde":
+        apps.storage.repositories[f"shop_{volume}"].verify = verify
+    await apps.schedule(cron="@yearly")
+    assert len(checked) == 5
+
+
+@simulated
+async def test_backup_for_an_earlier_deploy_does_not_count_as_begun(apps):
+    await report_abilities(apps.manager, OWN_CAPABILITIES)
+    await apps.deploy(app_with("data"))
+    await apps.schedule(cron="* * * * *")
+    apps.disks.seconds = HOUR
+    for image in ("app:2", "app:3"):
+        await apps.cluster.deploy(app_with("data", image=image))
+    assert "still waiting for an earlier backup" in apps.cluster.notices
+
+
+@simulated
 async def test_deploy_names_what_its_backup_has_waited_for(apps):
     await start_long_backups(apps, "a")
     await apps.cluster.deploy(app_with("a", on="w1", image="app:2"), "album")
