@@ -12,7 +12,7 @@ from manager.state.lifecycle.dependencies import all_dependencies, stored_depend
 from manager.state.lifecycle.expected_ports import is_ready_at_start
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.lifecycle.restart_policy import ended_by_itself, may_restart
-from manager.state.lifecycle.restores import is_stopped_by_restore
+from manager.state.lifecycle.restores import is_being_restored, is_stopped_by_restore
 from manager.state.lifecycle.service_calls import needs
 from manager.state.lifecycle.service_data import has_data
 from manager.state.serving import is_deployed_app, is_wanted_and_running
@@ -23,7 +23,6 @@ from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, update_rule
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder, UpdateState
 from shoal.model.stored_causes import Why, parse_cause
@@ -85,6 +84,9 @@ def _was_down(view: View, dependency: Service, at: datetime) -> bool:
         is_late = at < _listens_by(view, dependency, first)
         return is_late and _ends_planned_gap(view, dependency, first)
     starting = (t for t in tasks if t.wanted and t.status.state is TaskState.STARTING)
+    if is_being_restored(view, app_of(dependency.spec.labels)):
+        # The successor of a task that a restore has stopped may await the job that has exited.
+        starting = (task for task in starting if task.replaces is None)
     return (
         _is_updating(dependency)
         or is_stopped_by_restore(view, dependency)
@@ -119,14 +121,11 @@ def _listens_by(view: View, service: Service, running: Task) -> datetime:
     """A task without a health check also counts as ready once the wait for its port is over.
 
     Without an old task there is no such wait. So a database gets that time if it has moved, or
-    if the rollout has started it.
+    if the task is its first one.
     """
-    spec = running.service_spec
-    if is_ready_at_start(spec) and has_data(view, service):
-        rollout = view.keyed(AppRollout, app_of(spec.labels))
-        is_recent = rollout and rollout.is_running and rollout.created_at <= running.created_at
-        if (is_recent and running.replaces is None) or _follows_move(view, running):
-            return running.reported_at + timedelta(seconds=LISTEN_SECONDS)
+    is_unchecked = is_ready_at_start(running.service_spec) and has_data(view, service)
+    if is_unchecked and (running.replaces is None or _follows_move(view, running)):
+        return running.reported_at + timedelta(seconds=LISTEN_SECONDS)
     is_closed = parse_cause(running.status.message).kind is Why.STARTED_WITHOUT_PORTS
     return running.reported_at + (DEPENDENCY_START if is_closed else timedelta())
 

@@ -223,3 +223,12 @@ async def client_is_updated_while_its_returned_database_starts(owner: Owner) -> 
     await owner.activate("n2")
     file = released(file, "api", depends_on={"db": STARTED})
     assert (await owner.deploy(file)).exit_code == 0
+
+
+@history()
+async def client_is_updated_before_its_new_database_listens(owner: Owner) -> None:
+    database = replace(DATABASE, has_check=False, start=15)
+    file = with_backend({"api": replace(API, is_impatient=True)}, "api", "db", database)
+    owner.meanwhile(owner.deploy(file))
+    await asyncio.sleep(7)
+    assert (await owner.deploy(released(file, "api"))).exit_code == 0
