@@ -252,12 +252,7 @@ class BackupJob:
             resumes=resumes,
         )
         seconds = monotonic() - started
-        _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
-        self._thinning.count_backup(done.size)
-        if done.doubts or doubt:
-            self._thinning.require()
-        if done.dump_error:
-            _log.warning("volume backup failed", volume=volume.key, reason=done.dump_error)
+        self._note_snapshot(done, doubt)
         last = FinishedBackup(
             at=began_at,
             storage=self._schedule.storage,
@@ -285,6 +280,16 @@ class BackupJob:
             warning="; ".join(done.warnings)[:MAX_MESSAGE],
             **({} if is_same_storage else unverified),
         )
+
+    def _note_snapshot(self, done: BackedUp, doubt: str) -> None:
+        """Log a new snapshot, and count it towards the next thinning."""
+        key = self._volume.key
+        _log.info("volume backed up", volume=key, size=done.size, added=done.added)
+        self._thinning.count_backup(done.size)
+        if done.doubts or doubt:
+            self._thinning.require()
+        if done.dump_error:
+            _log.warning("volume backup failed", volume=key, reason=done.dump_error)
 
     def _tags(self, run: DatabaseBackup, doubt: str) -> dict[str, str]:
         tags = snapshot_tags(self._volume, self._tools.cluster_id, run.run, run.reason)
