@@ -79,7 +79,7 @@ async def test_outage_advises_read_only_which_works_and_keeps_the_volumes(
     await set_worker(shop, NodeState.DOWN)
     task = waiting_task(shop)
     assert "only reads ./site.conf, ./conf.d, add :ro" in task.status.err
-    assert ":ro" in next(volume_actions(shop.memory, task)).label
+    assert ":ro" in next(volume_actions(shop.memory, task)).note
     (failure,) = (await app.deploy(web())).failures
     assert "add :ro" in repr(failure)
 

@@ -71,7 +71,9 @@ async def test_drain_warning_knows_that_a_host_path_prevents_the_move(shop: AppC
     await shop.deploy(app(web=service(volume("v")), db=service(volume("v"), bind("/srv/db"))))
     (host,) = hosts(shop, "web", "db")
     for text in warnings(shop, host).values():
-        assert text.index("scale shop_db=0") < text.index("/srv/db") < text.index("volume move")
+        assert (
+            text.index("app stop shop/db") < text.index("/srv/db") < text.index("volume move")
+        )
 
 
 @simulated
