@@ -25,11 +25,12 @@ from agent.backups.files import other_files, snapshots
 from agent.backups.files.instant_copy import InstantCopy
 from agent.backups.files.snapshots import Summary
 from agent.backups.files.sqlite_copies import copy_databases
-from agent.backups.guards import check_room, guarded
+from agent.backups.guards import guarded
 from agent.backups.pauses import paused
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
 from agent.backups.sqlite_mounts import file_mounts
 from agent.backups.user_survey import UserSurvey
+from agent.disk.room_guard import room_guard
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import (
@@ -357,7 +358,7 @@ class VolumeBackup:
             if users:
                 self._report("copying SQLite databases")
                 directory = await stack.enter_async_context(staging_directory(self._engine))
-                async with guarded(partial(check_room, directory, "a copy of a database")):
+                async with room_guard(directory, "a copy of a database"):
                     mounts = file_mounts(self._volume.name, self._survey.writers())
                     copies = await copy_databases(self._files, directory, mounts)
                 self._doubts += copies.warnings

@@ -11,12 +11,13 @@ from agent.backups.backup import VolumeBackup
 from agent.backups.dump_loading import DumpLoading
 from agent.backups.files import snapshots
 from agent.backups.files.tunnels import RepositoryTunnels
-from agent.backups.guards import check_room, guarded
+from agent.backups.restore_size import restore_size
 from agent.backups.restore_test import RestoreTest
 from agent.backups.temporary_service import TemporaryService
 from agent.backups.upgrade.conversion import Conversion
-from agent.backups.upgrade.files import check_upgradable
+from agent.backups.upgrade.files import WAY_TO_ROOM, check_upgradable, compare_room
 from agent.backups.upgrade.swap import Swap
+from agent.disk.room_guard import room_guard
 from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import (
@@ -24,6 +25,7 @@ from agent.engine.volume_replacement import (
     plain_volume,
     replacement,
     staging_directory,
+    travelling_labels,
 )
 from agent.images.store import ImageStore
 from agent.volumes.postgres_versions import postgres_versions
@@ -44,9 +46,10 @@ from shoal.model.backups.volume_jobs import (
     SwitchJob,
     Tested,
 )
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.services import dockerenv
 from shoal.model.services.dockerenv import Default
+from shoal.model.volumes.room import Fit
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY, DumpFormat
 
 Report = Callable[[str], None]
@@ -83,13 +86,11 @@ class VolumeJobs:
         """Restore a snapshot beside its volume; `swap` can use it during the block."""
         self._check(job)
         async with staging_directory(self._engine) as directory:
-            async with (
-                guarded(
-                    partial(check_room, directory, f"a second copy of volume {job.volume}")
-                ),
-                self._tunnels.restic(job.access) as restic,
-            ):
-                warnings = await self._restore(job, restic.urgent(), directory, report)
+            async with self._tunnels.restic(job.access) as restic:
+                size = await restore_size(restic.urgent(), job, directory)
+                subject = f"the backup of volume {job.volume}"
+                async with room_guard(directory, subject, size, way=job.way):
+                    warnings = await self._restore(job, restic.urgent(), directory, report)
             await sync_watched(directory)
             if self._engine.volumes.is_replicated(job.volume):
                 report("copying the files to both nodes")
@@ -119,7 +120,12 @@ class VolumeJobs:
             None if swap.is_done or switch.source else await self._servers(job, swap.files)
         )
         if job.only_checks:
-            yield Staged(id="")
+            doubts: tuple[str, ...] = ()
+            if servers is not None:
+                room = await in_watched_thread(compare_room, swap.files, switch.volume)
+                room.check(WAY_TO_ROOM)
+                doubts = (room.text,) if room.fit is Fit.DOUBTFUL else ()
+            yield Staged(id="", warnings=doubts)
             return
         await asyncio.to_thread(swap.check)
         async with staging_directory(engine) as directory:
@@ -129,7 +135,7 @@ class VolumeJobs:
                     engine.execs, self._postgres, switch, servers, directory, report
                 )
                 subject = f"a second copy of volume {switch.volume}"
-                async with guarded(partial(check_room, directory, subject)):
+                async with room_guard(directory, subject, way=WAY_TO_ROOM):
                     compared, warnings = await conversion.run(swap.files), conversion.warnings
                 await sync_watched(directory)
             async with self._offered(partial(swap.run, directory / FILES_DIRECTORY)) as name:
@@ -179,6 +185,20 @@ class VolumeJobs:
             await self._staged[name]()
             del self._staged[name]
 
+    @asynccontextmanager
+    async def empty(self, name: str) -> AsyncIterator[Staged]:
+        """Delete the files of a plain volume in one step; yield once their room is free."""
+        engine = self._engine
+        if engine.volumes.is_replicated(name):
+            raise Conflict(f"volume {name} is replicated, so deleting its files frees no room")
+        labels = await travelling_labels(engine, plain_volume(engine, name))
+        async with (
+            staging_directory(engine) as nothing,
+            replacement(engine, name, nothing, labels) as replace,
+        ):
+            await replace()
+        yield Staged(id="")
+
     async def _discard(self, name: str) -> None:
         async with self._swapping:  # or the files might be deleted while they are swapped in
             self._staged.pop(name, None)
@@ -197,7 +217,9 @@ class VolumeJobs:
     ) -> tuple[str, ...]:
         if job.format is None or job.loader is None:
             report("restoring files")
-            await snapshots.restore_files(restic, job.snapshot, directory)
+            await snapshots.restore_files(
+                restic, job.snapshot, directory, size=job.size or None
+            )
             return ()
         (target := directory / FILES_DIRECTORY).mkdir()
         images = self._images()

@@ -20,14 +20,15 @@ from agent.backups.databases.detection import (
     directory_of,
 )
 from agent.backups.files import restored_files
-from agent.backups.guards import guarded
 from agent.backups.isolation import Isolated, isolated
+from agent.backups.restore_size import restore_size
 from agent.backups.scripts import Script, launch_of, variables
 from agent.backups.temporary_service import (
     SERVER_WAIT_SECONDS,
     TemporaryService,
     host_files_of,
 )
+from agent.disk.room_guard import room_guard
 from agent.engine.creation.container_create import config_of_image
 from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
@@ -47,15 +48,12 @@ from shoal.model.errors import (
     Unavailable,
     is_temporary,
 )
-from shoal.model.formats.units import format_size
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
 
 Report = Callable[[str], None]
 Restore = Callable[[RestoreJob, Restic, Path, Report], Awaitable[object]]
 
 _RESERVE_BYTES, _RESERVE_FRACTION = 2 * 10**9, 0.1
-_LOADED_FACTOR = 2
-"""A loaded dump also has indexes and a log."""
 _LEAST_MEMORY = 128 << 20
 _EXHAUSTED = re.compile("out of memory|cannot allocate memory|no space left", re.IGNORECASE)
 _NO_ACCESS = re.compile(
@@ -91,10 +89,7 @@ class RestoreTest:
         """Return the result. Only an error that the backup may have caused is a failure."""
         await restic.run("version")  # its absence is not the backup's fault
         try:
-            async with (
-                staging_directory(self._engine) as directory,
-                guarded(partial(_check_room, directory, 0)),
-            ):
+            async with staging_directory(self._engine) as directory:
                 return Tested(checked=await self._test(restic, restore, directory))
         except (FailedPrecondition, Conflict) as error:
             return self._judged(error)
@@ -117,16 +112,24 @@ class RestoreTest:
         return Tested(failure=text)
 
     async def _test(self, restic: Restic, restore: Restore, directory: Path) -> str:
-        job, size = self._job.restore, self._job.size
+        size = self._job.size
+        job = replace(self._job.restore, size=size)
+        reserve = await asyncio.to_thread(_reserve, directory)
+        guard = partial(room_guard, directory, "a test of the backup", reserve=reserve)
         if job.format is None and size > restored_files.SAMPLED_ABOVE:
             self._report("restoring a sample of the files")
             rng = random.SystemRandom()
             if sample := await restored_files.choose_sample(restic, job.snapshot, rng):
-                await _check_room(directory, sample.size)
-                return await restored_files.restore_sample(
-                    restic, job.snapshot, sample, directory
-                )
-        await _check_room(directory, size * (1 if job.format is None else _LOADED_FACTOR))
+                async with guard():
+                    return await restored_files.restore_sample(
+                        restic, job.snapshot, sample, directory
+                    )
+        async with guard(await restore_size(restic, job, directory, reserve)):
+            return await self._test_all(job, restic, restore, directory)
+
+    async def _test_all(
+        self, job: RestoreJob, restic: Restic, restore: Restore, directory: Path
+    ) -> str:
         if job.loader is not None:
             job = replace(job, loader=await self._isolated(job.loader))
         await restore(job, restic, directory, self._report)
@@ -213,16 +216,9 @@ class RestoreTest:
         return f"{database.name} started, with {', '.join(script.warnings)}"
 
 
-async def _check_room(directory: Path, needed: int) -> None:
+def _reserve(directory: Path) -> int:
     """Leave the node's containers much more room than a real restore does."""
-    usage = await asyncio.to_thread(shutil.disk_usage, directory)
-    reserve = min(_RESERVE_BYTES, int(usage.total * _RESERVE_FRACTION))
-    if usage.free < needed + reserve:
-        need = f"needs about {format_size(needed)}, and " if needed else ""
-        raise ResourceExhausted(
-            f"the node's disk has no room: {format_size(usage.free)} are free, but a test"
-            f" {need}leaves {format_size(reserve)} to the services"
-        )
+    return min(_RESERVE_BYTES, int(shutil.disk_usage(directory).total * _RESERVE_FRACTION))
 
 
 def _available_memory() -> int:

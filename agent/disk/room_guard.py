@@ -16,16 +16,15 @@ from shoal.common.clock import monotonic
 from shoal.common.linux.disk_space import room_in, room_of
 from shoal.model.errors import ClusterError, ResourceExhausted
 from shoal.model.formats.units import format_size
-from shoal.model.volumes.room import CopySize, DiskRoom, Fit, compare
+from shoal.model.volumes.room import FREE_SOME_SPACE, CopySize, DiskRoom, Fit, compare
 
-FREE_SOME_SPACE = "Free some space, and try again"
 _SHORTEST_PAUSE, _LONGEST_PAUSE = 0.005, 0.25
 _FASTEST_BYTES, _FASTEST_FILES = 4 * 10**9, 200_000
 """What a copy may write in a second. The guard looks again before that could fill the disk."""
 _STOP_SECONDS = 0.5
 """How long a copy may go on writing until it has stopped, on a busy node."""
-_LARGEST_MARGIN = 0.1
-"""The share of a disk that a fast copy may have to leave free for that reason."""
+_LARGEST_MARGIN = 0.2
+"""The share of its room that a fast copy may have to leave unused for that reason."""
 
 
 @asynccontextmanager
@@ -91,17 +90,16 @@ class _Watch:
             self._recent.popleft()
         earlier = self._recent[0][1]
         self._recent.append((now, disk))
-        total = found.f_blocks * found.f_frsize
         is_as_planned = self._first.free - disk.free <= self._planned
-        if _runs_out(disk.usable, 0 if is_as_planned else earlier.usable, total):
+        if _runs_out(disk.usable, 0 if is_as_planned else earlier.usable, self._first.usable):
             raise self._stop(
                 f"{format_size(self._first.free)} were free, and Shoal stopped the copy when"
                 f" {format_size(disk.free)} were left"
             ) from cause
-        files = disk.usable_files
-        if files is not None and _runs_out(files, earlier.usable_files or 0, found.f_files):
+        files, first_files = disk.usable_files, self._first.usable_files or 0
+        if files is not None and _runs_out(files, earlier.usable_files or 0, first_files):
             raise self._stop(
-                f"it had {self._first.usable_files} inodes to spare, and Shoal stopped the copy"
+                f"it had {first_files} inodes to spare, and Shoal stopped the copy"
                 f" when {files} were left"
             ) from cause
         return disk
@@ -114,5 +112,5 @@ class _Watch:
         )
 
 
-def _runs_out(left: int, left_before: int, total: int) -> bool:
-    return left <= max(min(left_before - left, total * _LARGEST_MARGIN), 0)
+def _runs_out(left: int, left_before: int, at_first: int) -> bool:
+    return left <= max(min(left_before - left, at_first * _LARGEST_MARGIN), 0)

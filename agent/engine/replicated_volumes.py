@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
+from agent.disk.room_guard import room_guard
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.container import Container
 from agent.engine.container_index import Registry
@@ -116,7 +117,8 @@ class ReplicatedVolumes:
     ) -> None:
         staging = self._volumes.new_staging_directory()
         try:
-            await extract(staging / name)
+            async with room_guard(staging, f"a plain copy of volume {name}"):
+                await extract(staging / name)
             await _in_thread(conversions.replace_original, self._volumes, name, staging / name)
         finally:
             await _in_thread(remove_tree_if_possible, staging)

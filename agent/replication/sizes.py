@@ -1,6 +1,7 @@
 """How large a replicated volume's file system is made, and when it grows. Pure."""
 
 from agent.replication.data_path import CHUNK, MAX_SIZE, Usage
+from shoal.model.replication.records import ROOM_FACTOR
 
 GROW_AT = 0.8
 """The share of the blocks or inodes in use at which a file system grows."""
@@ -19,7 +20,7 @@ def whole_chunks(size: int) -> int:
 
 def size_for_files(data: int, files: int, least: int) -> int:
     """Return the size for a converted directory: twice what its data and files need."""
-    return whole_chunks(max(least, 2 * data, 2 * files * BYTES_PER_INODE))
+    return whole_chunks(max(least, ROOM_FACTOR * max(data, files * BYTES_PER_INODE)))
 
 
 def is_nearly_full(usage: Usage) -> bool:

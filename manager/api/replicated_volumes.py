@@ -1,6 +1,7 @@
 """`/shoal/v1/replicated-volumes`; `shoal.model.api.replicated_volumes` lists the routes."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
@@ -43,8 +44,11 @@ from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.changes import Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.wording import first_names
 from shoal.model.objects import Node
+from shoal.model.replication.records import Phase
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.volumes.room import CopySize, compare, total_size
 
 T = TypeVar("T")
 
@@ -73,15 +77,18 @@ class ReplicatedVolumeHandlers:
         request = await call.body(ReplicateRequest)
         request = replace(request, volumes=checked_names(request.volumes))
         await self._backend.read(call)
+        room = []
         if request.off:
             await self._check_containers(request.volumes)
+            room = await self._check_room_for_plain(request.volumes)
             plan = partial(conversion.plan_reversion, self._memory, request)
         else:
             await self._wait_for_reports(request.volumes)
             nodes = conversion.volumes_to_convert(self._memory, request)
             inspected = {name: await self._inspect(name, node) for name, node in nodes.items()}
             plan = partial(conversion.plan_replication, self._memory, request, inspected)
-        return call.json(await _store(self._backend, plan, only_check=call.flag("check")))
+        change = await _store(self._backend, plan, only_check=call.flag("check"))
+        return call.json(replace(change, effects=(*change.effects, *room)))
 
     @handles(shoal_routes.REPLICATED_VOLUME_MOVE)
     async def move(self, call: Call) -> web.StreamResponse:
@@ -126,7 +133,39 @@ class ReplicatedVolumeHandlers:
     async def _inspect(self, name: str, node: Node) -> conversion.PlainVolume:
         if not (await self._unused_by_containers(name, node)).exists:
             raise NotFound(f"there is no volume {name} on {node.name}")
-        return await self._get(node, build_target("/volumes", name), conversion.PlainVolume)
+        plain = await self._get(node, build_target("/volumes", name), conversion.PlainVolume)
+        size = (await self._measured(name, node)).size
+        return replace(plain, data_size=size.least if size is not None else 0)
+
+    async def _measured(self, name: str, node: Node) -> VolumeUse:
+        """Return no sizes if the node takes too long: its own guard still holds."""
+        query = {"name": name, "measure": "1"}
+        with suppress(Unavailable):
+            target = build_target(shoal_routes.VOLUME_STATUS.path(), query=query)
+            return await self._get(node, target, VolumeUse)
+        return VolumeUse()
+
+    async def _check_room_for_plain(self, names: tuple[str, ...]) -> list[str]:
+        """Refuse plain copies that cannot fit beside the replicated ones; return the sizes."""
+        by_node: dict[str, dict[str, VolumeUse]] = {}
+        for volume in replicated(self._memory, names):
+            record, node = volume.record, self._memory.node(volume.record.primary)
+            if record.phase is Phase.REPLICATED and node is not None and not is_lost(node):
+                use = await self._measured(volume.name, node) if record.is_usable else None
+                by_node.setdefault(node.name, {})[volume.name] = use or VolumeUse()
+        texts = []
+        for hostname, uses in by_node.items():
+            size = total_size(use.size or CopySize() for use in uses.values())
+            disk = next((use.room for use in uses.values() if use.room), None)
+            found = compare(
+                f"a plain copy of {first_names(list(uses), 3)}", size, hostname, disk
+            )
+            found.check(
+                "Free some space there, or have an admin use the other node with `shoal volume"
+                " move` first"
+            )
+            texts += [f"{found.text[0].upper()}{found.text[1:]}."] if found.text else []
+        return texts
 
     async def _check_containers(self, names: tuple[str, ...]) -> None:
         """Ask only about volumes that may be mounted: a node refuses queries about others."""

@@ -64,6 +64,7 @@ class Capability(Enum):
     VOLUME_OPTIONS = "0.6", "changing the options of a volume"
     BACKUP_FILES = "0.7", "reading files from a backup"
     VERIFY_LIMIT = "0.7", "a limit for the checks of backups"
+    DELETE_FIRST = "0.7", "a restore with --delete-first"
     ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
     BACKUP_WAIT = "0.7", "--backup-wait"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"

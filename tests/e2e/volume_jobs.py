@@ -18,6 +18,7 @@ from manager.backup.volumes.node_jobs import NodeJobs, StagedRestore
 from manager.operations.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
 from shoal.common.aio.concurrent import first_error
+from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import SystemClock
 from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.cluster_backups import Credentials, Destination
@@ -137,11 +138,12 @@ class Bench:
 
     @asynccontextmanager
     async def staged(self, saved: BackedUp, volume: str) -> AsyncIterator[StagedRestore]:
-        snapshot, tags = saved.snapshot, saved.content.tags()
+        tags, now = saved.content.tags(), SystemClock().now()
+        snapshot = Snapshot(id=saved.snapshot, time=now, tags=tags, size=saved.size)
         async with (
             self.repository() as repository,
             self._jobs().stage_restore(
-                _NODE, volume, repository, snapshot, tags, labels=saved.content.labels
+                _NODE, volume, repository, snapshot, labels=saved.content.labels
             ) as staged,
         ):
             yield staged

@@ -18,6 +18,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.routes import shoal_routes
 from shoal.model.backups.volume_jobs import (
     BackupJob,
+    EmptyJob,
     JobEvent,
     RestoreJob,
     RestoreTestJob,
@@ -78,6 +79,12 @@ class VolumeJobHandlers:
         events = _Events(await call.stream("application/json"))
         staging = self._jobs.stage_switch(job, events.report)
         return await _keep_staged(events, job.switch.volume, staging)
+
+    @handles(shoal_routes.JOB_EMPTY)
+    async def empty(self, call: Call) -> web.StreamResponse:
+        job = await call.body(EmptyJob)
+        events = _Events(await call.stream("application/json"))
+        return await _keep_staged(events, job.volume, self._jobs.empty(job.volume))
 
     @handles(shoal_routes.JOB_TEST)
     async def test_restore(self, call: Call) -> web.StreamResponse:

@@ -6,11 +6,9 @@ read one after another. The writers are paused only while the last changes are c
 
 import asyncio
 import os
-import shutil
 import stat
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
@@ -18,20 +16,21 @@ from agent.backups.databases.detection import below
 from agent.backups.files.other_files import remove
 from agent.backups.files.settled_files import settled_files, stamp_of
 from agent.backups.files.snapshots import view_of
-from agent.backups.guards import check_room, guarded
 from agent.backups.scripts import last_lines
-from agent.disk.tree_sizes import size_of
+from agent.disk.room_guard import room_guard
+from agent.disk.tree_sizes import copy_size
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.clock import monotonic
 from shoal.common.linux.background_work import Rank, ranked_program
-from shoal.model.errors import FailedPrecondition, ResourceExhausted
+from shoal.common.linux.disk_space import may_share_blocks
+from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.room import CopySize
 
 PAUSE_SECONDS = 5.0
 _REHEARSALS = 3
 _REHEARSED_SHARE = 0.4
 """A pass without a pause must first end within this share of the limit."""
-_USABLE_SPACE = 0.8
 _COPY = ("cp", "--archive", "--update", "--remove-destination", "--reflink=auto", "-T", "--")
 
 
@@ -45,12 +44,11 @@ class InstantCopy:
 
     async def make(self, paused: Callable[[], AbstractAsyncContextManager[None]]) -> None:
         """Copy the files, or raise. No pause begins that is likely to reach its limit."""
-        size = await in_watched_thread(size_of, self._volume)
-        usage = await asyncio.to_thread(shutil.disk_usage, self._target)
-        if size > usage.free * _USABLE_SPACE:
-            raise ResourceExhausted("the node's disk has no room for a copy of the volume")
+        size = await in_watched_thread(copy_size, self._volume)
+        if await asyncio.to_thread(may_share_blocks, self._target):
+            size = CopySize(expected=size.expected, files=size.files)
         too_slow = "it would pause the service for too long"
-        async with guarded(partial(check_room, self._target, "a copy of the volume")):
+        async with room_guard(self._target, "a copy of the volume", size):
             await self._prepare(Rank.BACKGROUND)
             if not await self._catches_up():
                 raise FailedPrecondition(too_slow)

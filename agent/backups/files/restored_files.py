@@ -2,7 +2,6 @@
 
 import random
 import re
-from collections.abc import AsyncIterator
 from pathlib import Path, PurePosixPath
 from subprocess import DEVNULL, PIPE
 
@@ -11,6 +10,7 @@ import msgspec
 from agent.backups.databases.detection import DATABASES, matches
 from agent.backups.databases.own_files import REDIS_FILES
 from agent.backups.files import snapshots
+from agent.backups.files.listing import ListedFile, listed_files
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.backup.restic import Restic, literal_pattern
 from shoal.common.error_text import printable
@@ -28,18 +28,10 @@ _MARKER_DEPTH = 4
 """As deep as `data_directories` searches."""
 
 
-class _Entry(msgspec.Struct, frozen=True):
-    """A line of `restic ls --json`."""
-
-    type: str = ""
-    path: str = ""
-    size: int = 0
-
-
 class Sample(msgspec.Struct, frozen=True):
     """Some of a snapshot's `total` files. Of `too_large`, only the beginning is read."""
 
-    files: tuple[_Entry, ...]
+    files: tuple[ListedFile, ...]
     total: int
     too_large: str = ""
 
@@ -57,16 +49,16 @@ class _Found(msgspec.Struct, frozen=True):
 
 async def choose_sample(restic: Restic, snapshot: str, rng: random.Random) -> Sample | None:
     """Return random files, and those named like SQLite's; None if a server needs them all."""
-    databases: list[_Entry] = []
-    drawn: list[_Entry] = []
+    databases: list[ListedFile] = []
+    drawn: list[ListedFile] = []
     total, too_large = 0, ""
-    async with restic.output("ls", "--json", "--", snapshot) as output:
-        async for file in _files(output):
+    async with listed_files(restic, snapshot) as files:
+        async for file in files:
             path = PurePosixPath(file.path)
             if _is_of_server(path.parts[2:]):  # after `/` and the volume's directory
                 return None
             total += 1
-            if "\ufffd" in file.path:  # JSON has lost the bytes of its name
+            if not file.has_exact_path:
                 continue
             if _SQLITE.fullmatch(path.name) and len(databases) < _SAMPLE_FILES:
                 databases.append(file)
@@ -86,17 +78,6 @@ def _is_of_server(parts: tuple[str, ...]) -> bool:
     if not 0 < len(parts) <= _MARKER_DEPTH:
         return False
     return parts[-1] in _MARKERS or matches(parts[0], REDIS_FILES)
-
-
-async def _files(output: AsyncIterator[bytes]) -> AsyncIterator[_Entry]:
-    rest = b""
-    async for chunk in output:
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
-            if line.startswith(b"{"):
-                entry = msgspec.json.decode(line, type=_Entry)
-                if entry.type == "file":
-                    yield entry
 
 
 async def restore_sample(restic: Restic, snapshot: str, sample: Sample, directory: Path) -> str:

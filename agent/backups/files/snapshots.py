@@ -1,5 +1,6 @@
 """Saves a volume's files or a dump as a restic snapshot, and restores the files."""
 
+import asyncio
 import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -9,12 +10,21 @@ from pathlib import Path
 import msgspec
 
 from agent.backups.files.holes import punch_holes
+from agent.backups.files.listing import ListedFile
+from agent.backups.files.sparse_files import largest_files, restore_sparsely
 from agent.backups.files.sqlite_copies import SqliteCopies
 from shoal.common.aio.child_processes import isolated_python
 from shoal.common.aio.copy_watch import begin_counting, in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.backup.restic import Restic, ResticError, latest_other_files, tag_arguments
+from shoal.common.backup.restic import (
+    Restic,
+    ResticError,
+    latest_other_files,
+    literal_pattern,
+    tag_arguments,
+)
 from shoal.common.error_text import printable
+from shoal.common.linux.disk_space import room_of
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
 
@@ -106,14 +116,27 @@ async def with_latest_other_files(
 
 
 async def restore_files(
-    restic: Restic, snapshot: str, directory: Path, *, only: Sequence[str] = ()
+    restic: Restic,
+    snapshot: str,
+    directory: Path,
+    *,
+    only: Sequence[str] = (),
+    size: int | None = None,
 ) -> Path:
-    """Restore a snapshot into an empty directory; return the volume's directory in it."""
+    """Restore a snapshot into an empty directory; return the volume's directory in it.
+
+    `size` is that of the snapshot, if it is known.
+    """
     can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
     arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
     arguments += tuple(f"--include={pattern}" for pattern in only)
+    large: list[ListedFile] = []
+    if not can_skip_zeros and not only:
+        room = (await asyncio.to_thread(room_of, directory)).usable
+        large = await largest_files(restic, snapshot, size, room)
+        arguments += tuple(f"--exclude={literal_pattern(file.path)}" for file in large)
     async with restic.output(
-        *arguments, "--", snapshot, wrapper=view_of(directory, "rw")
+        *arguments, "--", snapshot, wrapper=view_of(directory, "restore")
     ) as lines:
         async for _ in lines:
             continue
@@ -122,6 +145,7 @@ async def restore_files(
         raise FailedPrecondition(f"snapshot {snapshot[:8]} does not have a volume's files")
     if not can_skip_zeros:
         await uninterrupted(in_watched_thread(punch_holes, restored))
+        await restore_sparsely(restic, snapshot, large, directory)
     return restored
 
 

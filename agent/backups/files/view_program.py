@@ -2,7 +2,8 @@
 
 restic runs as root, and a container could replace a directory with a symbolic link while restic
 reads it. In the view, the kernel follows no link. With the mode `ro`, the view is read-only,
-and each copy that `sqlite_program` has left in COPIES (or `-`) covers its database.
+and each copy that `sqlite_program` has left in COPIES (or `-`) covers its database. With
+`restore`, the command cannot reserve a whole file at once, which would outrun `room_guard`.
 
 Runs in isolated Python, so it imports only the standard library and `libc`.
 """
@@ -23,6 +24,9 @@ def main(mode: str, directory: str, copies: str, *command: str) -> None:
     libc.mount(None, directory, _FLAGS | (libc.MS_RDONLY if mode == "ro" else 0))
     if copies != "-" and any(name.isdigit() for name in os.listdir(copies)):
         _cover_databases(directory, copies)
+    if mode == "restore":
+        with suppress(OSError):  # a kernel or an emulator without seccomp
+            libc.forbid_reserving_space()
     os.execv(command[0], command)  # noqa: S606 - the agent's own command
 
 

@@ -1,20 +1,24 @@
 """Reads a PostgreSQL data directory that no server uses. Blocking; follows no symbolic link."""
 
 import os
-import shutil
 import stat
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 from agent.backups.databases.detection import below, data_directories
 from agent.backups.databases.postgres import STANDBY_FILES
-from agent.disk.tree_sizes import measure_files
-from shoal.common.linux.disk_space import is_full
+from agent.disk.tree_sizes import copy_size
+from shoal.common.linux.disk_space import room_of
 from shoal.model.apps.data_upgrades import MajorFiles
-from shoal.model.errors import FailedPrecondition, ResourceExhausted
-from shoal.model.formats.units import format_size
+from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.room import Comparison, CopySize, compare
 
+WAY_TO_ROOM = (
+    "Free some space there, or have an admin move the volume to a node with more room with"
+    " `shoal volume move`, and try again"
+)
+_EMPTY_DATABASE_BYTES = 32 * 10**6
+"""Three catalogs and one segment of the write-ahead log."""
 _CONTROL_BYTES = 8192
 
 
@@ -54,17 +58,13 @@ def check_upgradable(volume: Path, files: MajorFiles) -> None:
             " save the output of pg_dumpall, deploy the new image with new volumes, and load"
             " the dump with psql"
         )
-    with suppress(FileNotFoundError):  # the running server has just deleted a file
-        _check_room(volume)
 
 
-def _check_room(volume: Path) -> None:
-    size, usage = measure_files(volume)[0], shutil.disk_usage(volume)
-    if is_full(usage.free - size, usage.total):
-        raise ResourceExhausted(
-            f"the node's disk has no room for a second copy of the data ({format_size(size)})"
-            f" and its dump; {format_size(usage.free)} are free: free some space, and try again"
-        )
+def compare_room(volume: Path, name: str) -> Comparison:
+    """Compare the room for the converted data, which may be much smaller than the present."""
+    present = copy_size(volume)
+    size = CopySize(expected=present.expected, least=min(present.least, _EMPTY_DATABASE_BYTES))
+    return compare(f"a second copy of volume {name}", size, "", room_of(volume))
 
 
 def _read(volume: Path, path: str, name: str) -> bytes:

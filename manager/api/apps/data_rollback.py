@@ -1,6 +1,7 @@
 """`shoal rollback --with-data`: HTTP handlers that join a rollback with a restore."""
 
 from collections.abc import Sequence
+from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from manager.api.apps.deploys import ask_to_confirm, roll_out
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
+from manager.api.backups.storages import storages_of
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.history.history_store import existing_history
 from manager.apps.history.rollback_choice import rollback_version
@@ -20,6 +22,8 @@ from manager.apps.plan.pipeline import Pipeline
 from manager.backup import take_over
 from manager.backup.volume_restore import restore_requests, rights
 from manager.backup.volume_restore.data_rollback import DataRollback, plan_data_rollback
+from manager.backup.volume_restore.room import RestoreRoom
+from manager.backup.volume_restore.room_advice import way_to_room
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.state.keyed_changes import put
 from manager.state.view import View
@@ -35,7 +39,7 @@ from shoal.model.errors import ClusterError
 
 
 class DataRollbackHandlers:
-    """They store the restore together with the rollout, and read nothing from the storage."""
+    """They store the restore together with the rollout."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -86,6 +90,10 @@ class DataRollbackHandlers:
         nodes = NodeVolumes(self._backend.agents)
         replaced: list[RestoredVolume | DataSwitch] = [*planned.volumes, *planned.switches]
         await rights.check_caller(view, replaced, nodes, operations.checks)
+        room = RestoreRoom(nodes, storages_of(self._backend), None, partial(way_to_room, view))
+        planned = replace(
+            planned, effects=(*planned.effects, *await room.check(planned.volumes))
+        )
 
         def restoring(view: View) -> Sequence[Change]:
             changes = list(requesting(view, app, run, planned.switches, now))

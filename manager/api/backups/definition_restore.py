@@ -15,6 +15,7 @@ from manager.backup.definitions.restore import DefinitionRestore, volume_request
 from manager.backup.images.nodes import NodeImages
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore.restore_plan import check_request
+from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.selection import check_app_name
 from manager.images.transfer import ImageTransfer
 from shoal.common.engine_http.call import Call
@@ -79,7 +80,8 @@ class DefinitionRestoreHandlers:
             await require_new_nodes(self._ask, (node,), Capability.APP_DEFINITIONS)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
+        nodes = self.nodes, NodeVolumes(backend.agents)
         restore = DefinitionRestore(
-            operations, backend.clock, self.deployer, self._storages, self.nodes, app, request
+            operations, backend.clock, self.deployer, self._storages, nodes, app, request
         )
         return call.json(await step(restore))

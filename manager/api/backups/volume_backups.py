@@ -1,6 +1,7 @@
 """Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -14,6 +15,8 @@ from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore import restore_plan, restore_requests, rights
 from manager.backup.volume_restore.clients import plan_clients
+from manager.backup.volume_restore.room import RestoreRoom
+from manager.backup.volume_restore.room_advice import way_to_room, way_with_files
 from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
@@ -162,6 +165,8 @@ class VolumeBackupHandlers:
             check_destination(request.source.destination, request.source.credentials)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, call.parts["app"])
+        if request.delete_first:
+            await check_leader(self._backend, Capability.DELETE_FIRST)
 
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)
@@ -170,9 +175,22 @@ class VolumeBackupHandlers:
         await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)
         if not request.skip_backup:
             await self._check_present_data_can_be_saved(request, planned.volumes)
+        room = await self._check_room(app, request, planned.volumes)
         checks, ask = self._operations.checks, self._backend.ask_agent
         clients = await plan_clients(self._memory, app, planned.volumes, checks, ask)
-        return replace(planned, clients=clients)
+        return replace(planned, clients=clients, room=tuple(room))
+
+    async def _check_room(
+        self, app: str, request: RestoreRequest, volumes: Sequence[RestoredVolume]
+    ) -> list[str]:
+        way = partial(way_to_room, self._memory)
+        if request.source is None:
+            way = partial(way_with_files, self._memory, request.from_app or app, request.backup)
+        room = RestoreRoom(
+            NodeVolumes(self._backend.agents), self._storages, request.source, way
+        )
+        deletes = request.delete_first
+        return await room.check(volumes, deletes_first=deletes, may_delete_first=not deletes)
 
     async def _check_present_data_can_be_saved(
         self, request: RestoreRequest, volumes: Sequence[RestoredVolume]

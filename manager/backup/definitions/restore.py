@@ -22,6 +22,9 @@ from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import restore_plan, restore_requests
 from manager.backup.volume_restore.cautions import about_doubts
 from manager.backup.volume_restore.restore_plan import Restoration
+from manager.backup.volume_restore.room import RestoreRoom
+from manager.backup.volume_restore.room_advice import way_to_room
+from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
 from manager.operations.operations import Operations
 from manager.operations.secrets_and_configs import new_secret
@@ -61,7 +64,7 @@ class DefinitionRestore:
         clock: Clock,
         deployer: Deployer,
         storages: Storages,
-        nodes: NodeImages,
+        nodes: tuple[NodeImages, NodeVolumes],
         app: str,
         request: DefinitionRestoreRequest,
     ) -> None:
@@ -70,7 +73,9 @@ class DefinitionRestore:
         self._now = clock.now
         self._deployer = deployer
         self._storages = storages
-        self._nodes = nodes
+        self._nodes, volumes = nodes
+        way = partial(way_to_room, self._view)
+        self._room = RestoreRoom(volumes, storages, request.source, way)
         self._app = app
         self._request = request
         self._of_volumes = volume_request(request)
@@ -145,6 +150,8 @@ class DefinitionRestore:
         restoration = plan_volumes(
             view, definition, needed, saved, request.node, self._operations.ids
         )
+        room = tuple(await self._room.check(restoration.volumes))
+        restoration = replace(restoration, room=room)
         volumes = restore_plan.describe(
             view, app, self._of_volumes, restoration, self._now(), will_deploy=True
         )

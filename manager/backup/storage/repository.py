@@ -37,6 +37,7 @@ from shoal.common.backup.restic import (
     loopback_url,
     tag_arguments,
 )
+from shoal.common.backup.stored_size import stored_size
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.repositories import RepositoryAccess
@@ -284,6 +285,11 @@ class Repository:
             restic.output(*arguments) as chunks,
         ):
             yield chunks
+
+    async def stored_size(self, snapshot_id: str) -> int:
+        """Return the least room that a snapshot's files take."""
+        async with self._restic() as restic:
+            return await stored_size(restic, snapshot_id)
 
     async def record_size(self, snapshot_id: str, size: int) -> None:
         """Note the bytes that a snapshot holds; restic does so only since version 0.17."""

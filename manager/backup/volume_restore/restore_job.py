@@ -28,6 +28,7 @@ from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, 
 from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.restore_start import RestoreStart
 from manager.backup.volume_restore.rights import check_unprivileged
+from manager.backup.volume_restore.room_advice import way_for_job
 from manager.backup.volume_restore.switch_job import Switches
 from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
@@ -78,6 +79,8 @@ class RestoreJob:
         is_of_rollback = restore.run.startswith(ROLLBACK_RUN)
         self._swap = AppSwap(tools, restore.app, restore.run) if is_of_rollback else None
         self._switches = Switches(tools, restore.app, restore.run)
+        check = check_of(self._view, restore)
+        self._deletes_first = check is not None and check.delete_first
 
     async def run(self) -> None:
         error = ""
@@ -96,7 +99,8 @@ class RestoreJob:
             await self._judge()
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error = failure_text(failure).rstrip(".")
-            error += "" if self._swap else f". {aftermath(self._restore)}"
+            after = aftermath(self._restore, has_emptied=self._deletes_first)
+            error += "" if self._swap else f". {after}"
         now = self._tools.clock.now()
         await self._write(
             lambda: chain(self._all_holds.releasing(), self._ending(error)),
@@ -226,18 +230,18 @@ class RestoreJob:
         await self._check_still_wanted(volumes)
         await self._switches.check()
         async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
+            is_resumed = self._restore.has_begun_swapping
+            replaced: list[KeptSnapshot] = []
+            if self._deletes_first:
+                await self._stop_and_save(volumes, holds)
+                stack.enter_context(replacing_data())
+                await self._delete_present_data(volumes, holds)
             staged = [await self._stage(stack, source, volume) for volume in volumes]
-            await self._check_data(volumes)
+            if self._swap is None and not is_resumed:
+                await self._check_data(volumes)
             await self._check_still_wanted(volumes)
-            if self._swap is not None:
-                await self._swap.stop_services()
-            await self._stop_jobs(volumes, holds)
-            if names := self._services(volumes):
-                await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
-            await holds.acquire()
-            await holds.wait_until_stopped(self._step)
-            await self._stop_jobs(volumes, holds)  # one may have started meanwhile
-            replaced = await self._save_present_data(volumes)
+            if not self._deletes_first:
+                replaced = await self._stop_and_save(volumes, holds)
             await self._switches.stage(stack)
             await self._check_still_wanted(volumes)
             if self._swap is not None:
@@ -269,6 +273,35 @@ class RestoreJob:
                 volumes=tuple(done),
                 has_begun_swapping=False,
             )
+
+    async def _stop_and_save(
+        self, volumes: Sequence[RestoredVolume], holds: RestoreHolds
+    ) -> list[KeptSnapshot]:
+        if self._swap is not None:
+            await self._swap.stop_services()
+        await self._stop_jobs(volumes, holds)
+        if names := self._services(volumes):
+            await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
+        await holds.acquire()
+        await holds.wait_until_stopped(self._step)
+        await self._stop_jobs(volumes, holds)  # one may have started meanwhile
+        return await self._save_present_data(volumes)
+
+    async def _delete_present_data(
+        self, volumes: Sequence[RestoredVolume], holds: RestoreHolds
+    ) -> None:
+        """Empty the plain volumes. Before that, record that no task may start on them."""
+        uses = {v: await self._tools.node_volumes.use(*_place(v)) for v in volumes}
+        filled = [v for v, use in uses.items() if use.has_files and not use.is_replicated]
+        if not filled:
+            return
+        await self._check_still_wanted(volumes)
+        waiting = partial(awaiting, self._view, self._restore, [*self._empty, *filled])
+        await self._write(waiting, has_begun_swapping=True)
+        for volume in filled:
+            await self._step(f"Deleting the present data of {volume.name}")
+            holds.check()
+            await self._tools.node_jobs.empty(volume.node_id, volume.volume)
 
     async def _stop_jobs(self, volumes: Sequence[RestoredVolume], holds: RestoreHolds) -> None:
         """End the runs that may have seen the present data; a first deploy's have not."""
@@ -363,9 +396,9 @@ class RestoreJob:
                 volume.node_id,
                 volume.volume,
                 repository,
-                snapshot.id,
-                snapshot.tags,
+                snapshot,
                 labels=labels,
+                way=way_for_job(self._view, self._restore, volume),
                 show=self._step,
             )
         )
@@ -377,13 +410,10 @@ class RestoreJob:
         return staged
 
     async def _check_data(self, volumes: Sequence[RestoredVolume]) -> None:
-        """A rollback brings the images of its data, and a swap that has begun must end."""
-        if self._swap is None and not self._restore.has_begun_swapping:
-            stored = check_of(self._view, self._restore)
-            check = DataCheck(self._tools, {v: self._staged_files[v] for v in volumes})
-            await self._warn(
-                await check.run(is_skipped=bool(stored and stored.skip_data_check))
-            )
+        """Not for a rollback, which brings its images, nor for a swap that has to end."""
+        stored = check_of(self._view, self._restore)
+        check = DataCheck(self._tools, {v: self._staged_files[v] for v in volumes})
+        await self._warn(await check.run(is_skipped=bool(stored and stored.skip_data_check)))
 
     async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
         """Refuse if a lost node is back with newer data, or a volume's use has changed."""

@@ -9,6 +9,7 @@ from msgspec import Struct
 from manager.apps.services.service_risks import stop_risks
 from manager.backup.volume_restore.cautions import about_doubts, cautions
 from manager.backup.volume_restore.clients import Clients
+from manager.backup.volume_restore.room_advice import DELETION_EFFECT
 from manager.backup.volume_restore.start_obstacles import missing_images
 from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
@@ -40,13 +41,15 @@ _Pair = tuple[Saved, AppVolume]
 class Restoration(Struct, frozen=True):
     """The volumes of a restore, and sentences about what it leaves out or may not fit.
 
-    `clients` is None if the restore is part of a command that deploys the app.
+    `clients` is None if the restore is part of a command that deploys the app. `room`
+    compares the sizes with each node's disk.
     """
 
     volumes: tuple[RestoredVolume, ...]
     omissions: tuple[str, ...]
     cautions: tuple[str, ...] = ()
     clients: Clients | None = None
+    room: tuple[str, ...] = ()
 
 
 def check_request(request: RestoreRequest) -> None:
@@ -220,6 +223,8 @@ def describe(
             if request.skip_backup
             else "the present data is backed up first, so that you can return to it"
         )
+        effects += [DELETION_EFFECT] if request.delete_first else []
+    effects += restoration.room
     if services:
         effects.append(f"these services stop meanwhile: {first_names(services, 10)}")
     effects += restoration.clients.effects if restoration.clients else ()
@@ -270,7 +275,7 @@ def effect_on(view: View, volume: RestoredVolume, now: datetime) -> str:
     return f"volume {volume.name} on {volume.hostname} is replaced by {backup}. {lost} lost"
 
 
-def aftermath(restore: AppRestore) -> str:
+def aftermath(restore: AppRestore, *, has_emptied: bool = False) -> str:
     """Say what a restore that ends early has changed."""
     undo = app_command("restore", restore.app, ("--backup", restore.undo))
     if not restore.pending:
@@ -286,4 +291,6 @@ def aftermath(restore: AppRestore) -> str:
     advice = "run the restore again"
     if restore.undo:
         advice += f", or return to the earlier data: {undo}"
+    if has_emptied:
+        return f"The present data was deleted, so its services wait for a restore: {advice}"
     return f"Some volumes may be restored, and others not: {advice}"

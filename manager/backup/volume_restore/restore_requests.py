@@ -92,6 +92,7 @@ def start_restore(
             run=restore.run,
             is_partial=bool(request.volumes) or request.lost,
             skip_data_check=request.skip_data_check,
+            delete_first=request.delete_first,
             clients=restoration.clients.names,
             initiators=restoration.clients.initiators,
             servers=_servers(view, app, restoration),

@@ -128,7 +128,8 @@ class Switches:
         for switch in self._switches:
             await self._check_still_wanted(switch)
             await self._swap.show(f"Checking volume {switch.volume}")
-            await self._tools.node_jobs.check_switch(self._app, switch)
+            if warnings := await self._tools.node_jobs.check_switch(self._app, switch):
+                await self._swap.warn(warnings)
 
     async def stage(self, stack: AsyncExitStack) -> None:
         """Prepare the files, which last as long as `stack`. The app must have stopped."""

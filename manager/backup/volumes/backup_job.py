@@ -21,7 +21,7 @@ from manager.backup.volumes.catalog import (
     snapshot_tags,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
-from manager.backup.volumes.failed_data import restore_doubt, trusting
+from manager.backup.volumes.failed_data import check_not_emptied, restore_doubt, trusting
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.kept_uploads import KeptUploads
@@ -223,6 +223,7 @@ class BackupJob:
 
     async def _back_up(self, repository: Repository, begun: VolumeBackupRecord) -> None:
         tools, volume, began_at = self._tools, self._volume, self._now()
+        check_not_emptied(tools.memory, volume)
         origin = await tools.node_volumes.origin(volume.node_id, volume.hostname, volume.volume)
         is_same_storage = (
             begun.last is not None and begun.last.storage == self._schedule.storage

@@ -12,8 +12,10 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View, is_stopped
 from shoal.model.backups.restore_checks import RestoreCheck
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
+from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Service
 
 
@@ -42,3 +44,11 @@ def _works(view: View, service: Service, now: datetime) -> bool:
     if is_stopped(view, service) or not tasks.is_ready or has_quit:
         return False
     return all(task.reported_at + monitor <= now for task in tasks.running)
+
+
+def check_not_emptied(view: View, volume: AppVolume) -> None:
+    """Refuse a volume that a failed restore has left empty: the next would take that backup."""
+    record = view.keyed(UnfinishedRestore, volume.app)
+    for empty in record.empty if record is not None else ():
+        if (empty.volume, empty.node_id) == (volume.volume, volume.node_id):
+            raise FailedPrecondition("it has no data until its restore has succeeded")

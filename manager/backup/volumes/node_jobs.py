@@ -4,7 +4,7 @@ A job lasts as long as its request: cancelling a call stops the job, and the nod
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 
@@ -35,6 +35,7 @@ from shoal.model.backups.volume_jobs import (
     BackedUp,
     BackupJob,
     DumpLoader,
+    EmptyJob,
     JobEvent,
     RestoreJob,
     RestoreTestJob,
@@ -46,6 +47,7 @@ from shoal.model.backups.volume_jobs import (
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.volumes.room import FREE_SOME_SPACE
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 Show = Callable[[str], Awaitable[None]]
@@ -148,10 +150,10 @@ class NodeJobs:
         node: NodeID,
         volume: str,
         repository: Repository,
-        snapshot: str,
-        tags: Mapping[str, str],
+        snapshot: Snapshot,
         *,
         labels: Mapping[str, str],
+        way: str = FREE_SOME_SPACE,
         show: Show | None = None,
     ) -> AsyncIterator[StagedRestore]:
         """Restore a snapshot beside a volume, whose services may keep running meanwhile.
@@ -163,12 +165,12 @@ class NodeJobs:
             node: where the volume is, or is to be.
             volume: its name, which may differ from that in the snapshot.
             repository: has the snapshot.
-            snapshot: the snapshot's full ID.
-            tags: the snapshot's tags.
+            snapshot: with its full ID.
             labels: for the volume, if it has to be created.
+            way: what to do if the node has no room for it.
             show: gets the node's steps, once it has reported an unusual wait.
         """
-        content, loader = SnapshotContent.of(tags), None
+        content, loader = SnapshotContent.of(snapshot.tags), None
         if content.format is not None:
             loader = dump_loader(self._view, self._node(node), volume, content, self._secrets())
         async with AsyncExitStack() as request:
@@ -176,10 +178,12 @@ class NodeJobs:
                 job = RestoreJob(
                     volume=volume,
                     access=access,
-                    snapshot=snapshot,
+                    snapshot=snapshot.id,
                     labels=labels,
                     format=content.format,
                     loader=loader,
+                    size=snapshot.size or 0,
+                    way=way,
                 )
                 result, events = await self._run(
                     request, node, shoal_routes.JOB_STAGE, job, show
@@ -191,11 +195,20 @@ class NodeJobs:
             async with alongside(staged.follow(events)):
                 yield staged
 
-    async def check_switch(self, app: str, switch: DataSwitch) -> None:
-        """Have the node check the files and fetch the images; the database may still run."""
+    async def empty(self, node: NodeID, volume: str) -> None:
+        """Delete the files of a volume that no container uses; return once the room is free."""
+        async with AsyncExitStack() as request:
+            await self._run(request, node, shoal_routes.JOB_EMPTY, EmptyJob(volume=volume))
+
+    async def check_switch(self, app: str, switch: DataSwitch) -> Sequence[str]:
+        """Have the node check the files and fetch the images; return its warnings.
+
+        The database may still run.
+        """
         job = replace(self._switch_job(app, switch), only_checks=True)
         async with AsyncExitStack() as request:
-            await self._run(request, switch.node_id, shoal_routes.JOB_SWITCH, job)
+            result, _ = await self._run(request, switch.node_id, shoal_routes.JOB_SWITCH, job)
+        return result.staged.warnings if result.staged else ()
 
     @asynccontextmanager
     async def stage_switch(
@@ -275,13 +288,15 @@ class NodeJobs:
         stack: AsyncExitStack,
         node: NodeID,
         route: Route,
-        job: BackupJob | RestoreJob | RestoreTestJob | SwitchJob,
+        job: BackupJob | EmptyJob | RestoreJob | RestoreTestJob | SwitchJob,
         show: Show | None = None,
     ) -> tuple[JobEvent, AsyncIterator[JobEvent]]:
         """Return a job's result and later events. Its request is open until `stack` closes."""
         too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
         if route is shoal_routes.JOB_TEST:
             too_old = "a Shoal older than 0.4, which has no restore tests"
+        if route is shoal_routes.JOB_EMPTY:
+            too_old = "a Shoal older than 0.7, which cannot delete the present data first"
         if route is shoal_routes.JOB_SWITCH:
             too_old = "a Shoal older than 0.5, which cannot upgrade a database"
         shown = ""

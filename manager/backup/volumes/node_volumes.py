@@ -47,6 +47,11 @@ class NodeVolumes:
         request = Request("GET", build_target(VOLUME_STATUS.path(), query={"name": volume}))
         return await self._ask(node, hostname, request, VolumeUse)
 
+    async def measure(self, node: NodeID, hostname: str, volume: str) -> VolumeUse:
+        """Like `use`, with the volume's size. The node visits every file."""
+        target = build_target(VOLUME_STATUS.path(), query={"name": volume, "measure": "1"})
+        return await self._ask(node, hostname, Request("GET", target), VolumeUse)
+
     async def has_present_files(self, switch: DataSwitch) -> bool:
         """Whether the volume still has the major version from before a switch."""
         query = {"source": switch.volume, "directory": switch.present.directory}

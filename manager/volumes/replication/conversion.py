@@ -29,8 +29,9 @@ from manager.volumes.replication.requests import (
 )
 from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.formats.units import format_size
 from shoal.model.objects import Node
-from shoal.model.replication.records import DEFAULT_SIZE, Phase, ReplicatedVolume
+from shoal.model.replication.records import DEFAULT_SIZE, ROOM_FACTOR, Phase, ReplicatedVolume
 from shoal.model.replication.requests import Action, VolumeRequest
 from shoal.model.shoal_labels import COPIES
 from shoal.model.volumes.copies_label import (
@@ -48,11 +49,12 @@ _ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
 
 class PlainVolume(msgspec.Struct, frozen=True, rename="pascal"):
-    """A node's response to `docker volume inspect`."""
+    """A node's response to `docker volume inspect`, and the bytes in the volume's files."""
 
     driver: str = "local"
     labels: Mapping[str, str] | None = None
     options: Mapping[str, str] | None = None
+    data_size: int = 0
 
 
 def volumes_to_convert(view: View, request: ReplicateRequest) -> dict[str, Node]:
@@ -94,7 +96,13 @@ def plan_replication(
             raise Conflict(f"another command has changed volume {name} meanwhile: try again")
         size = _size(view, name, request.size)
         _check_plain(view, name, node, inspected[name])
-        _check_nodes(view, name, node, size or DEFAULT_SIZE)
+        data = inspected[name].data_size
+        _check_nodes(view, name, node, max(size or DEFAULT_SIZE, ROOM_FACTOR * data))
+        if ROOM_FACTOR * data > (size or DEFAULT_SIZE):
+            plan.effects.append(
+                f"Volume {name} has {format_size(data)}, so each copy reserves about"
+                f" {format_size(ROOM_FACTOR * data)} of its node's disk."
+            )
         labels = inspected[name].labels or {}
         plan.add(request_for(name, Action.REPLICATE, node=node.id, size=size, labels=labels))
         plan.node = node.name

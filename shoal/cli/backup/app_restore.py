@@ -20,6 +20,7 @@ from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.volume_status import needing_volume_backups
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock
@@ -66,6 +67,7 @@ def add_commands(commands: Subcommands) -> None:
         ("--deploy", "also deploy the app from its backup: images, files, variables, secrets"),
         ("--lost", "only volumes whose node is down or removed"),
         ("--no-backup", "delete the present data without backing it up first"),
+        ("--delete-first", "delete the present data before the download, if both do not fit"),
         ("--skip-data-check", "restore files even if PostgreSQL would not open them"),
         ("--dry-run", "show what would be restored"),
     ):
@@ -109,7 +111,7 @@ def _run(arguments: argparse.Namespace) -> int:
     _check_deploy_flags(arguments)
     if arguments.start_empty:
         others = (arguments.volumes, arguments.node, arguments.lost, arguments.no_backup)
-        if arguments.dry_run or arguments.place or any(others):
+        if arguments.dry_run or arguments.place or arguments.delete_first or any(others):
             raise InvalidArgument(
                 "--start-empty applies to all waiting services of the app, and reads no"
                 " backup: give it only --app"
@@ -139,6 +141,7 @@ def _run(arguments: argparse.Namespace) -> int:
         volumes=tuple(arguments.volumes),
         lost=arguments.lost,
         skip_data_check=arguments.skip_data_check,
+        delete_first=arguments.delete_first,
         node=arguments.node,
         skip_backup=arguments.no_backup,
         source=source,
@@ -162,6 +165,11 @@ def _check_deploy_flags(arguments: argparse.Namespace) -> None:
     elif arguments.skip_data_check:
         raise InvalidArgument(
             "--deploy brings the backup's images: leave out --skip-data-check"
+        )
+    elif arguments.delete_first:
+        raise InvalidArgument(
+            "--deploy cannot be used with --delete-first. To make room, delete the app's old"
+            " volumes with `shoal volume rm`, which loses their present data"
         )
     elif arguments.lost or arguments.cancel or arguments.start_empty:
         raise InvalidArgument("--deploy cannot be used with --lost, --cancel or --start-empty")
@@ -190,6 +198,8 @@ async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
+    if request.delete_first:
+        await require_release(client, "0.7", "--delete-first")
     whole = app_command("restore", app, ("--deploy", *_source_flags(arguments)))
     other_way = f"Without the project, an admin can bring back the app itself: {whole}"
     try:
@@ -213,7 +223,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         print(f"Deploy {app} within a day to finish the restore: {deploy}")
         return 0
     print(f"Restored {status.app}.")
-    if not plan.services:
+    if not plan.services and app != source:
+        print(f"To run the data as a second app, beside {source}: {deploy}", *hints, sep="\n")
+    elif not plan.services:
         print(f"Deploy the app to use the data: {deploy}")
     print_undo(status, arguments.place)
     return 0

@@ -7,7 +7,7 @@ import posixpath
 import sys
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
@@ -17,7 +17,7 @@ from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.cluster_backups import Credentials, Destination
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 
 PASSPHRASE = "SHOAL_BACKUP_PASSPHRASE"  # noqa: S105 - the name of a variable
 CREDENTIALS_HELP = (
@@ -143,6 +143,17 @@ async def open_file(arguments: argparse.Namespace) -> AsyncIterator[ChunkReader]
         content = ChunkReader(decrypt(encrypted, arguments.passphrase, arguments.file))
         await content.peek(1)
         yield content
+
+
+async def file_size(arguments: argparse.Namespace) -> int:
+    """Return the bytes of FILE; 0 for a pipe."""
+    if arguments.file == "-":
+        return 0
+    directory, name = _split(arguments.file)
+    async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:
+        with suppress(ClusterError):  # the keys of a bucket may only allow to read it
+            return (await storage.sizes(name)).get(name, 0)
+    return 0
 
 
 async def is_of_cluster(content: ChunkReader) -> bool:

@@ -37,9 +37,11 @@ from shoal.model.api.routes.shoal_routes import (
     VOLUME_USE,
 )
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.errors import NO_ROOM_CODE, ClusterError, InvalidArgument, ResourceExhausted
 from shoal.model.services.dockerenv import restore_warnings, users_in
+from shoal.model.volumes.room import FREE_SOME_SPACE, CopySize, compare
 
+_LEAST_SHARE_OF_FILE = 0.99
 _COMMON_FLAGS = (
     ("--node", "node", "NODE", "the volume's node (default: the node that has it)"),
     (
@@ -152,11 +154,29 @@ async def _after_backup(
     await finish()
 
 
+async def _check_room(volume: HostVolume, file_size: int) -> str:
+    """Refuse a file that cannot fit. Return the ways other than freeing some space.
+
+    The data is no smaller than its compressed file, but for the overhead of the formats.
+    """
+    use, size = await volume.use(), CopySize(least=int(file_size * _LEAST_SHARE_OF_FILE))
+    ways = "Or choose another node with --node"
+    if use.has_files and not use.is_replicated:
+        ways += (
+            ". Or delete the present data first, which loses it: stop the volume's services,"
+            f" and run `{join(('shoal', 'volume', 'rm', volume.name))}`"
+        )
+    comparison = compare(f"the backup of volume {volume.name}", size, volume.hostname, use.room)
+    comparison.check(f"{FREE_SOME_SPACE}. {ways}")
+    return ways
+
+
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     volume, obstacle = await find_restore_target(client, arguments.volume, arguments.node)
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
             raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
+        other_ways = await _check_room(volume, await files.file_size(arguments))
         await volume.check_writable(force=arguments.force, is_confirmed=arguments.yes)
         await volume.run_hook(arguments.before, arguments.hook_user)
         before = users_in((await volume.use()).labels)
@@ -164,7 +184,12 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             client, HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
-            await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
+            try:
+                await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
+            except ClusterError as error:
+                if error.code != NO_ROOM_CODE:
+                    raise
+                raise ResourceExhausted(f"{error}. {other_ways}") from error
     print(f"Restored {volume.title}", flush=True)
     if before is not None:
         after = users_in((await Follower().ask(volume.use)).labels)

@@ -18,7 +18,7 @@ from shoal.model.formats.wording import did_you_mean
 _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},
-    "shoal app restore": {"--dry-run", "--from", "--skip-volume"},
+    "shoal app restore": {"--deploy", "--dry-run", "--from", "--skip-volume"},
     "shoal backup schedule": {"--volumes"},
     "shoal backup verify": {"--context"},
     "shoal cluster create": {"--help", "--skip-check"},

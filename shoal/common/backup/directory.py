@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import itertools
+import os
 import sys
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -14,12 +15,17 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.directory_program import DirectoryFiles
 from shoal.common.backup.storage_full import StorageFull
+from shoal.common.linux.disk_space import is_full
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.units import format_size
 
 PARTIAL = ".partial"
 """The suffix of a file that is being written."""
 _CHUNK_BYTES = 1 << 20
+_UNCHECKED_BYTES = 32 << 20
+"""A file other than a repository's data may take this much of a full disk. Pruning needs locks
+and indexes, and the cluster's own backup is small."""
 _SLOWEST_BYTES_PER_SECOND = 100_000
 """A share may upload a whole file only when it is flushed."""
 _CLOSE_SECONDS = 2.0
@@ -61,11 +67,24 @@ class Directory:
                 raise FailedPrecondition(
                     f"{path} is a directory, link or device: name a regular file"
                 )
+            check_at = 0 if path.match("data/??/*") else _UNCHECKED_BYTES
             async for chunk in content:
+                if size >= check_at:
+                    await self._check_room(file, len(chunk))
+                    check_at = size + _CHUNK_BYTES
                 await self._call("write", file, chunk)
                 size += len(chunk)
             seconds = size / _SLOWEST_BYTES_PER_SECOND
             await self._call("finish", file, str(path), extra_seconds=seconds)
+
+    async def _check_room(self, file: int, size: int) -> None:
+        free, total = await self._call("room", file)
+        if total and is_full(free - max(size, _CHUNK_BYTES), total):
+            raise OSError(
+                errno.ENOSPC,
+                f"{os.strerror(errno.ENOSPC)}: Shoal leaves the last {format_size(free)} of"
+                " that disk to others. Free some space, or choose another destination",
+            )
 
     async def read(
         self, name: str, offset: int = 0, length: int | None = None

@@ -46,6 +46,14 @@ class DirectoryFiles:
     def write(self, handle: int, chunk: bytes) -> None:
         self._open[handle].write(chunk)
 
+    def room(self, handle: int) -> tuple[int, int]:
+        """Return the free and total bytes of a file's disk; zeros if a share does not say."""
+        try:
+            found = os.fstatvfs(self._open[handle].fileno())
+        except OSError:
+            return 0, 0
+        return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
+
     def finish(self, handle: int, target: str) -> None:
         with self._open.pop(handle) as file:
             file.flush()

@@ -11,6 +11,7 @@ from shoal.model.volumes.room import DiskRoom
 _FULL_FRACTION = 0.01
 _FULL_BYTES = 200 * 10**6
 _COMPRESSING = frozenset({"bcachefs", "btrfs", "f2fs", "zfs"})
+_SHARING = frozenset({"bcachefs", "btrfs", "xfs", "zfs"})
 ADVICE = "delete unused images; `docker system df` shows what else uses space"
 
 
@@ -37,13 +38,17 @@ def room_of(directory: Path, reserve: int = 0) -> DiskRoom:
     """Like `room_in`, for the disk of a directory that need not exist yet. Blocking."""
     existing = next(path for path in (directory, *directory.parents) if path.exists())
     room = room_in(os.statvfs(existing), reserve)
-    return replace(room, may_compress=_may_compress(existing))
+    return replace(room, may_compress=_kind_of(existing) in _COMPRESSING)
 
 
-def _may_compress(directory: Path) -> bool:
+def may_share_blocks(directory: Path) -> bool:
+    """Whether a copy within a directory's file system may take no room at all. Blocking."""
+    return _kind_of(directory) in _SHARING
+
+
+def _kind_of(directory: Path) -> str:
     point = file_system_of(directory)
-    kinds = [mount.filesystem for mount in mounts() if mount.mount_point == point]
-    return bool(kinds) and kinds[-1] in _COMPRESSING
+    return next((m.filesystem for m in reversed(mounts()) if m.mount_point == point), "")
 
 
 def file_system_of(directory: Path) -> Path:

@@ -39,6 +39,9 @@ _SIGKILL: Final = 9
 _PR_CAPBSET_DROP: Final = 24
 _CAPABILITY_VERSION_3: Final = 0x20080522
 _PR_SET_IO_FLUSHER: Final = 57
+_PR_SET_SECCOMP, _SECCOMP_FILTER = 22, 2
+_FALLOCATE = {"x86_64": (0xC000003E, 285), "aarch64": (0xC00000B7, 47)}
+"""By machine: its number in the kernel's audit, and that of the system call."""
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
@@ -133,6 +136,27 @@ def reserve_space(descriptor: int, offset: int, length: int) -> None:
     """Allocate a range of a file. Unlike `os.posix_fallocate`, this never writes to it."""
     span = ctypes.c_int64(offset), ctypes.c_int64(length)
     check(LIBC.fallocate64(descriptor, 0, *span), "fallocate")
+
+
+def forbid_reserving_space() -> None:
+    """Let `fallocate` fail in this process, as on a file system that lacks it. Needs root."""
+    if (numbers := _FALLOCATE.get(os.uname().machine)) is None:
+        return
+    load, skip_unless_equal, answer = 0x20, 0x15, 0x06
+    not_supported, allowed = 0x50000 | 95, 0x7FFF0000
+    steps = (
+        (load, 0, 4),  # the machine
+        (skip_unless_equal, 3, numbers[0]),
+        (load, 0, 0),  # the system call
+        (skip_unless_equal, 1, numbers[1]),
+        (answer, 0, not_supported),
+        (answer, 0, allowed),
+    )
+    words = (code | skipped << 24 | value << 32 for code, skipped, value in steps)
+    instructions = (ctypes.c_uint64 * len(steps))(*words)
+    program = (ctypes.c_uint64 * 2)(len(steps), ctypes.addressof(instructions))
+    mode, zero = ctypes.c_ulong(_SECCOMP_FILTER), ctypes.c_ulong(0)
+    check(LIBC.prctl(_PR_SET_SECCOMP, mode, program, zero, zero), "prctl")
 
 
 def write_back(descriptor: int) -> None:

@@ -224,6 +224,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
         node: where to put volumes that have no node, or whose node is down or removed.
         skip_backup: do not back up the present data first.
         skip_data_check: also restore files that a service's PostgreSQL would not open.
+        delete_first: delete the present data before the backup is read, to make room for it.
         snapshots: those of the confirmed plan, so that no newer backup takes their place.
     """
 
@@ -235,6 +236,7 @@ class RestoreRequest(FullJSON, frozen=True, kw_only=True):
     node: str = ""
     skip_backup: bool = False
     skip_data_check: bool = False
+    delete_first: bool = False
     snapshots: tuple[str, ...] = ()
     source: BackupSource | None = None
 

@@ -16,6 +16,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         is_partial: the user has chosen the volumes, so others may keep their present data.
         skip_data_check: files that a database would not open are only a warning.
+        delete_first: the present data is deleted before the backup is read.
         clients: the full names of the services that restart after the restored ones.
         initiators: the jobs that run again before the clients, to initiate a replica set.
         servers: the services that ran before the restore, or before the failed ones that it
@@ -32,6 +33,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     run: str
     is_partial: bool = False
     skip_data_check: bool = False
+    delete_first: bool = False
     clients: tuple[str, ...] = ()
     initiators: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()

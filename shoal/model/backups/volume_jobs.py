@@ -5,6 +5,7 @@ POST /shoal/volume-jobs/stage             `RestoreJob`; answers lines of `JobEve
                                           the staged files until the manager disconnects
 POST /shoal/volume-jobs/switch            `SwitchJob`; like `stage`
 POST /shoal/volume-jobs/staged/ID/swap    replaces the volume's files with the staged ones
+POST /shoal/volume-jobs/empty             `EmptyJob`; like `stage`, but nothing is staged
 POST /shoal/volume-jobs/test              `RestoreTestJob`; answers lines of `JobEvent`
 """
 
@@ -19,6 +20,7 @@ from shoal.model.assignment import AssignedTask, Payload
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.volumes.copy_progress import CopyProgress
 from shoal.model.volumes.dump_settings import DumpSettings
+from shoal.model.volumes.room import FREE_SOME_SPACE
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 
 HEARTBEAT_SECONDS = 5.0
@@ -70,7 +72,12 @@ class DumpLoader(FullJSON, frozen=True, kw_only=True):
 
 
 class RestoreJob(FullJSON, frozen=True, kw_only=True):
-    """Stage a snapshot for a volume, which gets `labels` if it has to be created."""
+    """Stage a snapshot for a volume, which gets `labels` if it has to be created.
+
+    Attributes:
+        size: the snapshot's bytes; 0 if they are unknown.
+        way: what the user can do if the disk has no room for it.
+    """
 
     volume: str
     access: RepositoryAccess
@@ -78,6 +85,14 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
     labels: Mapping[str, str] = field(default_factory=dict)
     format: DumpFormat | None = None
     loader: DumpLoader | None = None
+    size: int = 0
+    way: str = FREE_SOME_SPACE
+
+
+class EmptyJob(FullJSON, frozen=True, kw_only=True):
+    """Delete a volume's files, to make room for its restore."""
+
+    volume: str
 
 
 class Servers(FullJSON, frozen=True, kw_only=True):

@@ -12,6 +12,8 @@ from shoal.model.objects import KeyedObject
 from shoal.model.replication.history import AssignedHistory
 
 COPIES = 2
+ROOM_FACTOR = 2
+"""A converted volume gets this many times the room that its files need."""
 DEFAULT_SIZE = 2 << 30
 """The initial size of a volume's file system, in bytes."""
 

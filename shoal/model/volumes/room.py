@@ -13,6 +13,10 @@ from shoal.model.errors import ResourceExhausted
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.formats.units import format_size
 
+FREE_SOME_SPACE = "Free some space, and try again"
+_LOADED_FACTOR = 2
+"""A loaded dump also has indexes and a log."""
+
 
 class DiskRoom(FullJSON, frozen=True, kw_only=True):
     """What is free on the file system that would get a copy.
@@ -45,6 +49,11 @@ class CopySize(FullJSON, frozen=True, kw_only=True):
     expected: int | None = None
     least: int = 0
     files: int = 0
+
+
+def restored_size(size: int | None, *, is_dump: bool) -> CopySize:
+    """Return the estimate for a snapshot of `size` bytes; they include holes and hard links."""
+    return CopySize(expected=size * (_LOADED_FACTOR if is_dump else 1) if size else None)
 
 
 def total_size(sizes: Iterable[CopySize]) -> CopySize:
@@ -84,7 +93,7 @@ def compare(subject: str, size: CopySize, node: str, disk: DiskRoom | None) -> C
 
     `node` is empty on the node itself. `disk` is None for an agent that does not report it.
     """
-    if disk is None:  # COMPAT(peer 0.6)
+    if disk is None:  # COMPAT(peer 0.6): An older agent reports no room.
         return Comparison(Fit.UNKNOWN)
     place = f"the disk of {node}" if node else "the node's disk"
     free = f"{format_size(disk.free)} free"

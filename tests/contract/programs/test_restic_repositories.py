@@ -6,6 +6,7 @@ Each restic command spends half a second on its key, so the tests copy one prepa
 import asyncio
 import hashlib
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -250,6 +251,22 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
     finally:
         await asyncio.to_thread(subprocess.run, ("umount", "-l", folder / "data"), check=True)
     assert files_in(folder) == before
+
+
+@pytest.mark.root
+@pytest.mark.release
+async def test_backup_leaves_room_on_its_destination_which_is_still_pruned(folder, tmp_path):
+    with small_file_system(tmp_path / "disk", 200) as disk:
+        await asyncio.to_thread(shutil.copytree, folder.parents[1], disk / "store")
+        with (disk / "filler").open("wb") as filler:
+            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - 1_500_000)
+        async with opened(tmp_path, Destination(location=str(disk / "store"))) as repositories:
+            repository = await repositories.open("data")
+            with pytest.raises(FailedPrecondition, match=r"leaves the last 1\.5 MB"):
+                await back_up(tmp_path, repository, once(CONTENT[::-1]))
+            await repository.forget(await repository.snapshots())
+            await repository.prune()
+        assert shutil.disk_usage(disk).free > 2_400_000
 
 
 @pytest.mark.release

@@ -40,6 +40,7 @@ _VARYING = {
     r"\b\d+ keys\b": "KEYS",
     r"(?<![\d.])0\.\d+\.\d+(?![\d.])": "VERSION",
     r"(?<=Pebble Intermediate CA )[0-9a-f]+": "ID",
+    r"(?<=the disk of )[mw]\d\b": "NODE",
     r"^(\S+) on [mw]\d:": r"\1 on NODE:",
     r"(?i:(volume \S+|\w+_data)( on)? +[mw]\d\b)": r"\1 on NODE",
     r"([Vv]olume +\S+ +\w+ +on|stops? without) [mw]\d\b": r"\1 NODE",

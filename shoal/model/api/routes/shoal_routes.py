@@ -666,6 +666,14 @@ JOB_SWITCH = Route(
 JOB_TEST = Route(
     "POST", "/shoal/volume-jobs/test", ADMIN, stream=True, audit=None, feature="volume jobs"
 )
+JOB_EMPTY = Route(
+    "POST",
+    "/shoal/volume-jobs/empty",
+    ADMIN,
+    stream=True,
+    audit="volume restore",
+    feature="volume jobs",
+)
 JOB_SWAP = Route(
     "POST",
     "/shoal/volume-jobs/staged/{id}/swap",

@@ -1,6 +1,6 @@
 """A restore test reaches nothing that runs, and blames the backup only for its own faults."""
 
-import shutil
+import os
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
@@ -86,25 +86,26 @@ def result(tmp_path: Path, monkeypatch):
     volumes = SimpleNamespace(
         new_staging_directory=lambda: Path(tempfile.mkdtemp(dir=tmp_path))
     )
-    monkeypatch.setattr(
-        shutil, "disk_usage", lambda _: SimpleNamespace(free=9 * GB, total=99 * GB)
-    )
+    disk = os.statvfs_result((1, 1, 99 * GB, 9 * GB, 9 * GB, 0, 0, 0, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _: disk)
     monkeypatch.setattr(restore_test, "_available_memory", lambda: GB)
 
     async def run(error: Exception, *targets: str, size: int = 0) -> volume_jobs.Tested:
+        """With a `size`, the snapshot has files that take all of it."""
+
         async def restore(*_) -> None:
             raise error
 
         async def restic(*_) -> bytes:
-            return b""
+            return b'{"total_size": %d}' % size
 
         mounts = (Mount(type="bind", source=t, target=t, read_only=True) for t in targets)
         job = volume_jobs.RestoreJob(
             volume="shop_data",
             access=None,
             snapshot="0" * 8,
-            format=DumpFormat.POSTGRES,
-            loader=loader_with(*mounts),
+            format=None if size else DumpFormat.POSTGRES,
+            loader=None if size else loader_with(*mounts),
         )
         sized = volume_jobs.RestoreTestJob(restore=job, size=size)
         test = restore_test.RestoreTest(
@@ -149,8 +150,9 @@ async def test_error_of_the_surroundings_is_no_failure(result, error, targets, r
     assert not tested.failure
 
 
-async def test_backup_that_would_fill_the_disk_is_not_fetched(result) -> None:
-    tested = await result(LOAD_ERROR, size=4 * GB)
+async def test_backup_that_would_fill_the_disk_is_not_fetched(result, monkeypatch) -> None:
+    monkeypatch.setattr(restore_test.restored_files, "SAMPLED_ABOVE", 9 * GB)
+    tested = await result(LOAD_ERROR, size=8 * GB)
     assert tested.obstacle.startswith("the node's disk has no room")
 
 
@@ -174,7 +176,7 @@ async def test_app_image_is_not_started_on_files(
     monkeypatch.setattr(
         restore_test.restored_files, "check_files", AsyncMock(return_value="ok")
     )
-    monkeypatch.setattr(restore_test, "_check_room", AsyncMock())
+    monkeypatch.setattr(restore_test, "_reserve", lambda _: 0)
     task = replace(loader_with().task, container=ContainerSpec(image="shop-web"))
     job = volume_jobs.RestoreTestJob(
         restore=volume_jobs.RestoreJob(

@@ -120,6 +120,10 @@ class Disks:
         content = self.contents.get((node, volume))
         return VolumeUse(exists=content is not None, has_files=bool(content))
 
+    async def empty(self, node, volume):
+        assert not users_of(self._manager.memory, (volume,), node)
+        await self.put(node, volume, "")
+
     async def create(self, node, _hostname, volume, _labels):
         await self.put(node, volume, self.contents.get((node, volume), ""))
 
@@ -192,8 +196,8 @@ class Disks:
         return self.tested
 
     @asynccontextmanager
-    async def stage_restore(self, node, volume, repository, snapshot, _tags, *, labels, show):
-        del labels, show
+    async def stage_restore(self, node, volume, repository, found, **_options):
+        snapshot = found.id
 
         async def swap() -> None:
             assert not users_of(self._manager.memory, (volume,), node)
