@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from manager.api.apps.deploys import ask_to_confirm, roll_out
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
-from manager.api.backups.storages import storages_of
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.history.history_store import existing_history
 from manager.apps.history.rollback_choice import rollback_version
@@ -25,6 +24,7 @@ from manager.backup.volume_restore.data_rollback import DataRollback, plan_data_
 from manager.backup.volume_restore.room import RestoreRoom
 from manager.backup.volume_restore.room_advice import way_to_room
 from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.storages import Storages
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
@@ -90,7 +90,8 @@ class DataRollbackHandlers:
         nodes = NodeVolumes(self._backend.agents)
         replaced: list[RestoredVolume | DataSwitch] = [*planned.volumes, *planned.switches]
         await rights.check_caller(view, replaced, nodes, operations.checks)
-        room = RestoreRoom(nodes, storages_of(self._backend), None, partial(way_to_room, view))
+        storages = Storages(view, operations.sealer, self._backend.backups.open_volumes)
+        room = RestoreRoom(nodes, storages, None, partial(way_to_room, view))
         planned = replace(
             planned, effects=(*planned.effects, *await room.check(planned.volumes))
         )
