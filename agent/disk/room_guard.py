@@ -14,7 +14,7 @@ from pathlib import Path
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.linux.disk_space import room_in, room_of
-from shoal.model.errors import ClusterError, ResourceExhausted
+from shoal.model.errors import NO_ROOM_CODE, ClusterError, ResourceExhausted
 from shoal.model.formats.units import format_size
 from shoal.model.volumes.room import FREE_SOME_SPACE, CopySize, DiskRoom, Fit, compare
 
@@ -109,7 +109,7 @@ class _Watch:
         return ResourceExhausted(
             f"the node's disk has no room for {self._subject}: {figures}. The partial copy is"
             f" deleted. {self._way}"
-        )
+        ).with_code(NO_ROOM_CODE)
 
 
 def _runs_out(left: int, left_before: int, at_first: int) -> bool:

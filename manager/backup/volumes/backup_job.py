@@ -228,11 +228,7 @@ class BackupJob:
         is_same_storage = (
             begun.last is not None and begun.last.storage == self._schedule.storage
         )
-        is_known = (is_same_storage or begun.is_restored) and _continues(
-            tools.memory, volume, begun, origin
-        )
-        if not is_known and not (begun.order and begun.order.fresh):
-            await self._check_displaces_nothing(repository, origin)
+        await self._check_origin(repository, begun, origin, is_same_storage=is_same_storage)
         run = self._run_of(begun)
         doubt = restore_doubt(tools.memory, volume, began_at)
         tags = self._tags(run, doubt)
@@ -291,6 +287,20 @@ class BackupJob:
             self._thinning.require()
         if done.dump_error:
             _log.warning("volume backup failed", volume=key, reason=done.dump_error)
+
+    async def _check_origin(
+        self,
+        repository: Repository,
+        begun: VolumeBackupRecord,
+        origin: VolumeOrigin,
+        *,
+        is_same_storage: bool,
+    ) -> None:
+        is_known = (is_same_storage or begun.is_restored) and _continues(
+            self._tools.memory, self._volume, begun, origin
+        )
+        if not is_known and not (begun.order and begun.order.fresh):
+            await self._check_displaces_nothing(repository, origin)
 
     def _tags(self, run: DatabaseBackup, doubt: str) -> dict[str, str]:
         tags = snapshot_tags(self._volume, self._tools.cluster_id, run.run, run.reason)

@@ -654,33 +654,19 @@ HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
 REPOSITORY_TUNNEL = Route(
     "POST", "/shoal/repository-tunnel/{id}", ADMIN, stream=True, hijacks=True, audit=None
 )
-JOB_BACK_UP = Route(
-    "POST", "/shoal/volume-jobs/backup", ADMIN, stream=True, audit=None, feature="volume jobs"
-)
-JOB_STAGE = Route(
-    "POST", "/shoal/volume-jobs/stage", ADMIN, stream=True, audit=None, feature="volume jobs"
-)
-JOB_SWITCH = Route(
-    "POST", "/shoal/volume-jobs/switch", ADMIN, stream=True, audit=None, feature="volume jobs"
-)
-JOB_TEST = Route(
-    "POST", "/shoal/volume-jobs/test", ADMIN, stream=True, audit=None, feature="volume jobs"
-)
-JOB_EMPTY = Route(
-    "POST",
-    "/shoal/volume-jobs/empty",
-    ADMIN,
-    stream=True,
-    audit="volume restore",
-    feature="volume jobs",
-)
-JOB_SWAP = Route(
-    "POST",
-    "/shoal/volume-jobs/staged/{id}/swap",
-    ADMIN,
-    audit="volume restore",
-    feature="volume jobs",
-)
+
+
+def _volume_job(path: str, audit: str | None = None, *, stream: bool = True) -> Route:
+    path = f"/shoal/volume-jobs/{path}"
+    return Route("POST", path, ADMIN, stream=stream, audit=audit, feature="volume jobs")
+
+
+JOB_BACK_UP = _volume_job("backup")
+JOB_STAGE = _volume_job("stage")
+JOB_SWITCH = _volume_job("switch")
+JOB_TEST = _volume_job("test")
+JOB_EMPTY = _volume_job("empty", "volume restore")
+JOB_SWAP = _volume_job("staged/{id}/swap", "volume restore", stream=False)
 COPY_INSPECT = Route(
     "POST", "/shoal/copies/inspect", ADMIN, workers=True, audit=None, feature="replication"
 )

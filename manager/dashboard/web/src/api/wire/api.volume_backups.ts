@@ -44,6 +44,7 @@ export interface RestoreRequest {
   Node: string;
   SkipBackup: boolean;
   SkipDataCheck: boolean;
+  DeleteFirst: boolean;
   Snapshots: string[];
   Source: BackupSource | null;
 }
