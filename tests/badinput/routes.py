@@ -284,6 +284,7 @@ _OF_AGENT = _VOLUME_ROUTES | {
     ),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
+    shoal_routes.JOB_EMPTY: Example(body={"Volume": "none"}),
     shoal_routes.JOB_SWITCH: Example(body={"Switch": _SWITCH}),
     shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),
     docker_routes.EVENTS: _EVENTS,

@@ -115,9 +115,19 @@ def test_file_that_does_not_fit_is_refused_or_stopped(album):
 
 def test_restore_of_unknown_size_is_stopped_and_cleaned_up(album):
     (album.data / "photo").write_bytes(b"x" * len(PHOTO))
-    album.run("app", "backup")
+    album.run("app", "backup", "--fresh")
     assert "If it does not fit" in album.run("app", "restore", "--dry-run")[0]
     error = album.refusal("app", "restore", "--yes")
     assert re.search("Shoal stopped the copy.*--delete-first.*No volume was changed", error)
     eventually(lambda: shutil.disk_usage(album.data).free, lambda free: free > 15 * MIB)
     assert album.hosts.running("m1", "album_web") == 1
+
+
+def test_plan_shows_the_sizes_of_a_restore_that_fits(album):
+    album.hosts.make_room()
+    output, _ = album.run("app", "restore", "--into", "look", "--node", "m1", "--yes")
+    assert re.search(
+        r"needs about 31.5 MB of room, and the disk of m1 has [\d.]+ MB free", output
+    )
+    assert "as a second app, beside album: shoal deploy --app look" in output
+    assert "shoal cp --backup latest" in output.splitlines()[-1]
