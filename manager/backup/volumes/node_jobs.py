@@ -333,7 +333,7 @@ class NodeJobs:
         return self._node(node).name
 
 
-def _volume_of(job: BackupJob | RestoreJob | RestoreTestJob | SwitchJob) -> str:
+def _volume_of(job: BackupJob | EmptyJob | RestoreJob | RestoreTestJob | SwitchJob) -> str:
     if isinstance(job, SwitchJob):
         return job.switch.volume
     return job.restore.volume if isinstance(job, RestoreTestJob) else job.volume
