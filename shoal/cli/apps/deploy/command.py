@@ -140,16 +140,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     mode.add_argument(
         "--watch", action="store_true", help="after deploying, watch files (develop.watch)"
     )
-    add_list("--profile", help="enable the services of this profile")
-    add_list(
-        "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
-    )
-    add(
-        "--project-directory",
-        type=Path,
-        metavar="PATH",
-        help="default: the first compose file's directory",
-    )
+    _add_project_arguments(parser)
     for flag, meaning in _SWITCHES.items():
         add(flag, action="store_true", help=meaning)
     add_backup_arguments(parser, "do not back up the app's volumes before an image changes")
@@ -160,6 +151,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     expect_connections(parser, 3)  # two for a build, then one for the rollout
     parser.set_defaults(action=_run)
     add_json_result(parser)
+
+
+def _add_project_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_list = partial(add, action="append", default=[])
+    add_list("--profile", help="enable the services of this profile")
+    add_list(
+        "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
+    )
+    add(
+        "--project-directory",
+        type=Path,
+        metavar="PATH",
+        help="default: the first compose file's directory",
+    )
 
 
 def _run(arguments: argparse.Namespace) -> int:
