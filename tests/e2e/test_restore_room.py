@@ -131,3 +131,12 @@ def test_plan_shows_the_sizes_of_a_restore_that_fits(album):
     )
     assert "as a second app, beside album: shoal deploy --app look" in output
     assert "shoal cp --backup latest" in output.splitlines()[-1]
+
+
+def test_restore_of_a_removed_app_is_refused_before_its_deploy(album):
+    (album.data / "photo").write_bytes(PHOTO)
+    album.run("app", "backup")
+    album.run("rm", "album", "--yes")
+    album.hosts.leave_free(20 * MIB)
+    refusal = album.refusal("app", "restore", "--app", "album", "--deploy", "--dry-run")
+    assert "m1 has no room for the backup of album_photos" in refusal
