@@ -34,7 +34,7 @@ from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
-from shoal.common.aio.copy_watch import in_watched_thread
+from shoal.common.aio.copy_watch import begin_counting, in_watched_thread
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import background_cgroup
@@ -120,6 +120,7 @@ class RestoreTest:
             self._report("restoring a sample of the files")
             rng = random.SystemRandom()
             if sample := await restored_files.choose_sample(restic, job.snapshot, rng):
+                begin_counting(sample.size)
                 async with guard():
                     return await restored_files.restore_sample(
                         restic, job.snapshot, sample, directory

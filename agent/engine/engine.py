@@ -77,6 +77,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.host.host_problems import HostProblems
+from shoal.common.host.running_copies import RunningCopies
 from shoal.common.linux.inotify import Inotify
 from shoal.model.assignment import Assignments
 from shoal.model.container import ContainerCreate
@@ -228,6 +229,7 @@ class Engine:
     def _new_lifecycle(self) -> Lifecycle:
         runtime, preparer, logs = self.runtime, self._preparer, self.log_forwarding
         self._retries = Retries(HostProblems(self.run_directory))
+        self.copies = RunningCopies("agent", self._clock, HostProblems(self.run_directory))
         table = resource_table(runtime, self.networking, preparer, self.network_endpoints)
         self._resources = RunResources(table, self._retries)
         self._starter = ContainerStarter(

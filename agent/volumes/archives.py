@@ -14,7 +14,7 @@ from pathlib import Path
 
 from agent.disk import renames
 from shoal.common.aio.child_processes import child_process
-from shoal.common.aio.copy_watch import sync_watched
+from shoal.common.aio.copy_watch import note_activity, sync_watched
 from shoal.model.errors import FailedPrecondition
 from shoal.model.services.dockerenv import USERS_KEY, Users, format_users, parse_users
 
@@ -43,6 +43,7 @@ async def pack(
         assert tar.stdout is not None  # noqa: S101 - it was asked for
         while chunk := await tar.stdout.read(1 << 18):
             await write(chunk)
+            note_activity()
 
 
 async def unpack(archive: AsyncIterable[bytes], directory: Path) -> Users | None:

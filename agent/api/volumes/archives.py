@@ -29,6 +29,7 @@ from agent.volumes import archives
 from agent.volumes.child_calls import answering
 from agent.volumes.image_content import is_empty
 from agent.volumes.records import check_volume
+from shoal.common.aio.copy_watch import counted, replacing_data
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
@@ -45,6 +46,7 @@ from shoal.model.errors import (
     not_a_manager,
 )
 from shoal.model.services.dockerenv import VolumeUsers, with_users
+from shoal.model.volumes.copy_progress import CopyKind
 
 _SERVICE = "com.docker.swarm.service.name"
 
@@ -115,7 +117,10 @@ class VolumeArchiveHandlers:
         stream = None
         try:
             users = await self._engine.dockerenv.users([volume.name], skips_closed=False)
-            async with files_to_read(self._engine, volume.name) as files:
+            async with (
+                self._engine.copies.running(CopyKind.EXPORT, volume=volume.name),
+                files_to_read(self._engine, volume.name) as files,
+            ):
                 stream = await call.stream("application/gzip")
                 await archives.pack(files, stream.write, users[volume.name])
         except ClusterError as error:
@@ -140,13 +145,17 @@ class VolumeArchiveHandlers:
         }
         await self._check_replaceable(call)
         try:
-            async with staging_directory(self._engine) as staged:
+            async with (
+                self._engine.copies.running(CopyKind.IMPORT, volume=name),
+                staging_directory(self._engine) as staged,
+            ):
                 async with room_guard(staged, f"a copy of volume {name}"):
-                    users = await archives.unpack(call.chunks(1 << 18), staged)
+                    users = await archives.unpack(counted(call.chunks(1 << 18)), staged)
                 labels = with_users({}, users) | labels
                 check = partial(self._check_replaceable, call)
                 async with replacement(self._engine, name, staged, labels, check) as replace:
-                    await replace()
+                    with replacing_data():
+                        await replace()
         except ResourceExhausted:
             async for _ in call.chunks(1 << 18):  # the sender reads the error only at its end
                 continue

@@ -19,6 +19,7 @@ import msgspec
 
 from agent.backups.databases.detection import below
 from agent.backups.files.listing import ListedFile, listed_files
+from shoal.common.aio.copy_watch import counted
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
 from shoal.common.clock import SystemClock
@@ -122,7 +123,7 @@ def _parent_of(directory: Path, path: PurePosixPath) -> Iterator[int]:
 async def _download(restic: Restic, snapshot: str, file: ListedFile, output: BinaryIO) -> None:
     offset = 0
     async with restic.output("dump", "--quiet", "--", snapshot, file.path) as chunks:
-        async for chunk in chunks:
+        async for chunk in counted(chunks, file.size):
             if chunk != bytes(len(chunk)):
                 await uninterrupted(asyncio.to_thread(_write_data, output, chunk, offset))
             offset += len(chunk)

@@ -46,7 +46,8 @@ def overdue(view: View, now: datetime) -> str:
         began = (schedule.created_at, *([taken.created_at] if taken else []))
         if not schedule.error and now < max([due, *began, *busy_until]) + GRACE:
             return ""
-        why = schedule.error or "the leader has not taken it"
+        cause = "it waits for an upload or check of images" if busy_until else ""
+        why = schedule.error or cause or "the leader has not taken it"
         return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"
     if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
         return (

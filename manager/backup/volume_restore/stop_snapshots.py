@@ -60,7 +60,7 @@ async def save_other_volumes(
                 f"another backup did not end within {_LOCK_MINUTES} minutes"
             ) from error
         async with (
-            tools.copies.running(CopyKind.BACKUP, app=work.app),
+            tools.copies.running(CopyKind.UPGRADE, app=work.app),
             tools.storages.open(None) as repositories,
         ):
             for volume in volumes:

@@ -35,30 +35,32 @@ def stalled_copy(
         reason=reported.reason,
         since=reported.since,
         services=tuple(sorted(service.spec.name for service in services)),
+        apps=(copy.app,) if copy.app and not services else (),
         hosts=(node.name,),
         actions=tuple(_ways_out(view, node, copy)),
     )
 
 
 def _ways_out(view: View, node: Node, copy: RunningCopy) -> Iterator[Action]:
-    if copy.replaces_data:
-        pass  # it must finish
-    elif copy.kind in _CANCELLABLE:
-        yield Action(
+    if not copy.replaces_data:
+        yield _way_to_end(view, node, copy)
+    yield Action(
+        label=f"Look for a disk or network share on {node.name} that does not respond",
+        command=on_host(view, node, "shoal doctor"),
+    )
+
+
+def _way_to_end(view: View, node: Node, copy: RunningCopy) -> Action:
+    if copy.kind in _CANCELLABLE:
+        return Action(
             label=f"Cancel the {copy.kind}, and keep the present data",
             command=app_command("restore", copy.app, ("--cancel",)),
         )
-    elif copy.kind in _OF_COMMANDS:
-        label = "Interrupt the command with Ctrl-C; its services then start as they were"
-        yield Action(label=label, command="")
-    else:
-        yield Action(
-            label=f"End it now, as an admin: restart Shoal on {node.name}. Its containers keep"
-            " running, and Shoal tries again",
-            command=on_host(view, node, "shoal restart"),
-        )
-    yield Action(
-        label=f"As an admin, look for a disk or network share on {node.name} that does not"
-        " respond",
-        command=on_host(view, node, "shoal doctor"),
+    if copy.kind in _OF_COMMANDS:
+        note = "Press Ctrl-C where it runs. Its services then start with their present data."
+        return Action(label="Interrupt the command", command="", note=note)
+    return Action(
+        label=f"End it now by restarting Shoal on {node.name}",
+        command=on_host(view, node, "shoal restart"),
+        note="The node's containers keep running, and Shoal tries again.",
     )

@@ -2,14 +2,16 @@
 
 import argparse
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import zlib
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from shlex import join
 
 from msgspec.structs import replace
 from multidict import MultiDict
 
+from shoal.cli.apps.progress.copy_display import shown_stream
 from shoal.cli.apps.targets import volume_name
 from shoal.cli.backup import cluster_volumes, files, replicated_volumes, shares
 from shoal.cli.backup.host_volume import (
@@ -34,14 +36,16 @@ from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUP,
     VOLUME_REMOVE,
     VOLUME_RESTORE,
+    VOLUME_STATUS,
     VOLUME_USE,
 )
-from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.api.volume_transfer import HoldRequest, VolumeUse
 from shoal.model.errors import NO_ROOM_CODE, ClusterError, InvalidArgument, ResourceExhausted
 from shoal.model.services.dockerenv import restore_warnings, users_in
 from shoal.model.volumes.room import FREE_SOME_SPACE, CopySize, compare
 
 _LEAST_SHARE_OF_FILE = 0.99
+_GZIP, _UNPACKED_BYTES = 16 + zlib.MAX_WBITS, 1 << 20
 _COMMON_FLAGS = (
     ("--node", "node", "NODE", "the volume's node (default: the node that has it)"),
     (
@@ -119,17 +123,39 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     hold = HoldRequest(volumes=(volume.name,), source=volume.node if arguments.stop else "")
     if arguments.after:
         await volume.hook_container(arguments.hook_user)
+    measured = await client.get(
+        VOLUME_STATUS.path(), VolumeUse, query=volume.query | {"measure": "1"}
+    )
+    total = measured.size.expected if measured.size else None
     await volume.run_hook(arguments.before, arguments.hook_user)
     async with (
         _after_backup(volume, arguments),
         services_stopped(client, hold),
         client.stream("GET", VOLUME_BACKUP.path(), query=volume.query) as archive,
+        aclosing(
+            shown_stream(f"Saving {volume.title}", archive, total, _unpacked_sizes())
+        ) as shown,
     ):
-        encrypted = encrypt(archive, arguments.passphrase)
+        encrypted = encrypt(shown, arguments.passphrase)
         await files.write_file(
             arguments, encrypted, (await Follower().ask(volume.use)).disk_used
         )
     return 0
+
+
+def _unpacked_sizes() -> Callable[[bytes], int]:
+    """Return a function that tells how many bytes each chunk of a gzip stream holds."""
+    unpacker = zlib.decompressobj(_GZIP)
+
+    def size_of(chunk: bytes) -> int:
+        size = 0
+        with suppress(zlib.error):  # the count only serves the display
+            while chunk and not unpacker.eof:
+                size += len(unpacker.decompress(chunk, _UNPACKED_BYTES))
+                chunk = unpacker.unconsumed_tail
+        return size
+
+    return size_of
 
 
 @asynccontextmanager
@@ -176,7 +202,8 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
             raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
-        other_ways = await _check_room(volume, await files.file_size(arguments))
+        size = await files.file_size(arguments)
+        other_ways = await _check_room(volume, size)
         await volume.check_writable(force=arguments.force, is_confirmed=arguments.yes)
         await volume.run_hook(arguments.before, arguments.hook_user)
         before = users_in((await volume.use()).labels)
@@ -184,8 +211,10 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             client, HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
+            shown = shown_stream(f"Restoring {volume.title}", archive, size or None)
             try:
-                await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
+                async with aclosing(shown):
+                    await client.send("POST", VOLUME_RESTORE.path(), body=shown, query=query)
             except ClusterError as error:
                 if error.code != NO_ROOM_CODE:
                     raise

@@ -175,10 +175,8 @@ def note_activity() -> None:
 
 
 def follow_progress(reported: CopyProgress | None) -> None:
-    """Take over what the process that does the work has just reported.
-
-    COMPAT(peer 0.6): An older agent reports no progress. Its heartbeat counts as activity.
-    """
+    """Take over what the process that does the work has just reported."""
+    # COMPAT(peer 0.6): An older agent reports no progress. Its heartbeat counts as activity.
     if (watch := _CURRENT.get()) is not None:
         watch.reported = reported or watch.reported
         watch.idle_seconds = min(watch.idle_seconds, reported.idle_seconds if reported else 0.0)

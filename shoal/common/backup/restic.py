@@ -20,7 +20,7 @@ import msgspec
 
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.concurrent import first_error
-from shoal.common.aio.copy_watch import begin_counting
+from shoal.common.aio.copy_watch import begin_counting, current_copy
 from shoal.common.backup.restic_cache import prepare_cache, trim_cache
 from shoal.common.error_text import printable
 from shoal.common.linux.background_work import (
@@ -252,7 +252,7 @@ async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes] 
 
 async def _count_restored(pid: int) -> None:
     """Count what `restic restore` writes: before 0.16, it reports no progress."""
-    meter = begin_counting()
+    meter = begin_counting(watch.meter.total if (watch := current_copy()) else None)
     while True:
         await asyncio.sleep(_COUNT_SECONDS)
         meter.advance_to(await asyncio.to_thread(bytes_written, pid))

@@ -164,11 +164,11 @@ class JobEvent(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         is_delayed: this step or an earlier one has explained an unusual wait.
-        progress: None from an agent before 0.7.
     """
 
     step: str = ""
     is_delayed: bool = False
+    # COMPAT(peer 0.6): An older agent reports none.
     progress: CopyProgress | None = None
     error: str = ""
     backed_up: BackedUp | None = None

@@ -15,8 +15,8 @@ from shoal.model.shoal_labels import (
 )
 from shoal.model.volumes.snapshot_content import DumpFormat
 
+# COMPAT(peer 0.6): It applies only with an older manager or agent, which watches no progress.
 _DEFAULT_TIMEOUT = timedelta(minutes=15)
-"""COMPAT(peer 0.6): It applies under an older manager or agent, which watches no progress."""
 _FORMATS = {
     "postgres": DumpFormat.POSTGRES,
     "postgresql": DumpFormat.POSTGRES,

@@ -107,11 +107,17 @@ def showing_copy(title: str, progress_at: Callable[[float], CopyProgress]) -> It
 
 
 async def shown_stream(
-    title: str, chunks: AsyncIterable[bytes], total: int | None = None
+    title: str,
+    chunks: AsyncIterable[bytes],
+    total: int | None,
+    size_of: Callable[[bytes], int] = len,
 ) -> AsyncGenerator[bytes, None]:
-    """Pass on a stream, and show it as a copy until it ends or is closed."""
+    """Pass on a stream, and show it as a copy until it ends or is closed.
+
+    `size_of` returns the part of `total` that a chunk stands for.
+    """
     meter = CopyMeter(total)
     with showing_copy(title, meter.progress):
         async for chunk in chunks:
-            meter.add(len(chunk))
+            meter.add(size_of(chunk))
             yield chunk

@@ -13,7 +13,6 @@ from shoal.model.changes import Delete
 from shoal.model.requested_backups import KEPT_FOR
 from tests.polling import until
 from tests.unit.manager.apps.plan.test_database_versions import db
-from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.volume_restore.test_data_upgrades import with_database
 
 
@@ -98,7 +97,7 @@ async def test_upgrade_recorded_by_older_release_returns_to_its_backup(shop):
     await assert_returns_to_backup(shop)
 
 
-@pytest.mark.parametrize("fault", [("failing", {"shop_other"}), ("seconds", HOUR)])
+@pytest.mark.parametrize("fault", [("failing", {"shop_other"}), ("hanging", {"shop_other"})])
 def test_upgrade_warns_and_goes_on_if_backup_at_the_stop_fails_or_hangs(fault):
     @with_database
     async def run(shop):

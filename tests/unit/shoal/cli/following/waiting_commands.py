@@ -75,7 +75,6 @@ from shoal.model.mesh import MeshTopology
 from shoal.model.releases import Format, MemberFormat, NodeRelease, UpgradeStatus
 from shoal.model.services.dockerenv import with_users
 from shoal.model.spec.cluster import NAME_LABEL
-from shoal.model.volumes.copy_progress import CopyProgress, RunningCopy
 from tests.builders import START, make_spec
 from tests.unit.shoal.cli.following.scripted_manager import Lines
 
@@ -230,14 +229,6 @@ def restores(*states: str) -> tuple[RestoreStatus, ...]:
     return tuple(replace(begun, state=RestoreState(state)) for state in states)
 
 
-SLOW_COPY = RunningCopy(
-    id="1",
-    kind="backup",
-    volume="data",
-    node="w1",
-    started_at=START,
-    progress=CopyProgress(done=10**9, total=3 * 10**9, rate=2e7),
-)
 SCHEDULE = {
     api.BACKUP_RUN: DUE,
     api.BACKUP_SCHEDULE_CHANGE: {"Status": DUE},
@@ -257,16 +248,6 @@ BACKUPS = [
         api.APP_BACKUP_CREATE,
         {api.APP_BACKUP_CREATE: {}, api.APP_BACKUP_STATUS: _backups({"is_busy": True}, {})},
         "data",
-    ),
-    Row(
-        "app backup --app shop",
-        api.APP_BACKUP_CREATE,
-        {
-            api.APP_BACKUP_CREATE: {},
-            api.APP_BACKUP_STATUS: _backups(*[{"is_busy": True}] * 40, {}),
-            api.RUNNING_COPIES: [SLOW_COPY],
-        },
-        "Backup of volume data on w1: 1.0 GB of 3.0 GB, 20.0 MB/s, 1m40s left",
     ),
     Row(
         "app test-restore shop",

@@ -27,7 +27,7 @@ export function RunningCopies({ app = "" }: { app?: string }) {
 function Copy({ copy }: { copy: RunningCopy }) {
   const { Kind, App, Volume, Node, Step, StartedAt, Progress } = copy;
   const subject = Volume ? `${Kind} of volume ${Volume}` : App ? `${Kind} of ${App}` : Kind;
-  const title = subject.charAt(0).toUpperCase() + subject.slice(1) + (Node && ` on ${Node}`);
+  const title = capitalized(subject) + (Node && ` on ${Node}`);
   const total = knownTotal(Progress);
   return (
     <li>
@@ -40,10 +40,14 @@ function Copy({ copy }: { copy: RunningCopy }) {
       <progress aria-label={title} max={total} value={total && Progress.Done} />
       <span>{progressText(Progress)}</span>
       <span class="muted">
-        Started <Ago time={StartedAt} />. {Step && sentence(Step)}
+        Started <Ago time={StartedAt} />. {Step && sentence(capitalized(Step))}
       </span>
     </li>
   );
+}
+
+function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 /** An estimated total is dropped once the data has outgrown it. */
@@ -54,6 +58,7 @@ function knownTotal({ Done, Total }: CopyProgress): number | undefined {
 function progressText(progress: CopyProgress): string {
   const { Done, Rate } = progress;
   const total = knownTotal(progress);
-  const left = total && total > Done && Rate >= 1 ? `, ${duration(Math.ceil((total - Done) / Rate))} left` : "";
+  const left =
+    total && total > Done && Rate >= 1 ? `, ${duration(Math.ceil((total - Done) / Rate))} left` : "";
   return `${bytes(Done)}${total ? ` of ${bytes(total)}` : ""}, ${bytes(Math.round(Rate))}/s${left}`;
 }
