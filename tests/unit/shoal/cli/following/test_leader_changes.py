@@ -63,6 +63,7 @@ def shoal(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.Captur
     # Backup files need threads, which virtual time lacks, and a slow key derivation.
     monkeypatch.setattr(volume, "encrypt", lambda chunks, _: chunks)
     monkeypatch.setattr(files, "write_file", write_file)
+    monkeypatch.setattr(files, "file_size", lambda _: asyncio.sleep(0, 0))
     monkeypatch.setattr(files, "open_file", lambda _: nullcontext(files.ChunkReader(saved())))
     monkeypatch.setattr(cli, "_load", functools.cache(cli._load))
     monkeypatch.setattr(command, "open_socket", lambda _: SimpleNamespace(close=lambda: None))
