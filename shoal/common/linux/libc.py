@@ -172,3 +172,10 @@ def sync_file_system(directory: StrPath) -> None:
         check(LIBC.syncfs(handle), directory)
     finally:
         os.close(handle)
+
+
+def file_system_type(descriptor: int) -> int:
+    """Return the magic number of a file's file system."""
+    statfs = (ctypes.c_ulong * 32)()
+    check(LIBC.fstatfs(descriptor, statfs), "fstatfs")
+    return int(statfs[0]) & 0xFFFFFFFF

@@ -1,0 +1,1 @@
+"""Copies a volume to another node in passes, each of which sends only what differs."""
