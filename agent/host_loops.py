@@ -25,6 +25,7 @@ from agent.images.repair import ImageRepair
 from agent.loops import Loop
 from agent.metrics.listener import serve_metrics
 from agent.metrics.starvation import report_starvation
+from agent.volumes.moving.partial_copies import PartialCopies
 from agent.wiring import AgentParts
 from shoal.common.aio.stalls import waited_seconds
 from shoal.common.host.host_problems import HostProblems
@@ -72,6 +73,15 @@ def host_loops(parts: AgentParts) -> list[Loop]:
                 engine.plugins.children,
                 HostProblems(engine.run_directory),
             ),
+        ),
+        Loop(
+            "partial copies",
+            partial(
+                check_periodically,
+                partial(PartialCopies(engine.volumes.directory).expire, parts.clock),
+                "partial copies",
+            ),
+            period=600,
         ),
         Loop("damaged files", DamageReview(parts.config.host).run),
         Loop("network", parts.network.run, period=30),

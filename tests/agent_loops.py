@@ -14,6 +14,7 @@ LOOPS = {
     "shares": "watch_container_shares.<locals>.used",
     "unwatched containers": "report_unwatched _problems",
     "mounted sockets": "renew_mounted_sockets",
+    "partial copies": "check_periodically PartialCopies.expire",
     "damaged files": "DamageReview.run DamageReview.review",
     "network": "HostNetwork._watch HostNetwork.repair UserlandProxy.run",
     "peer probe": "PeerProbe.run PathQuality.measure",

@@ -99,7 +99,9 @@ def build(
     router.bind_lazily("traffic", partial(_load_traffic, engine, clock))
     router.bind_lazily("review files", partial(_load_review_files, engine, images, builds))
     router.bind_lazily("self-test", partial(_load_self_test, engine, images, clock))
-    VolumeArchiveHandlers(engine, gateway).add_routes(router)
+    archives = VolumeArchiveHandlers(engine, gateway)
+    archives.add_routes(router)
+    router.bind_lazily("volume moves", partial(_load_moves, engine, archives))
     cluster.add_routes(router, gateway)
     return router
 
@@ -112,6 +114,13 @@ async def _load_jobs(
     from agent.backups.jobs import VolumeJobs
 
     return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)
+
+
+async def _load_moves(engine: Engine, archives: VolumeArchiveHandlers) -> tuple[object, ...]:
+    await import_in_thread("agent.api.volumes.moves")
+    from agent.api.volumes.moves import VolumeMoveHandlers
+
+    return (VolumeMoveHandlers(engine, archives.check_replaceable),)
 
 
 async def _load_git_jobs(engine: Engine, clock: Clock) -> tuple[object, ...]:

@@ -29,6 +29,7 @@ from manager.api.ingress.status import IngressHandlers
 from manager.api.live.state import StateHandlers
 from manager.api.replicated_volumes import ReplicatedVolumeHandlers
 from manager.api.upgrade import UpgradeHandlers
+from manager.api.volume_moves import VolumeMoveHandlers
 from manager.api.volume_transfers import VolumeTransferHandlers
 from manager.apps.commands.version_recorder import VersionRecorder
 from shoal.common.aio.late_imports import import_in_thread
@@ -55,6 +56,7 @@ def cluster_api(backend: Backend) -> Router:
         StateHandlers(backend),
         BackupHandlers(backend),
         VolumeTransferHandlers(backend),
+        VolumeMoveHandlers(backend),
         ReplicatedVolumeHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),

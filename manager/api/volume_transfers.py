@@ -3,7 +3,7 @@
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents.agent_http import agent_client
+from manager.agents.move_passes import copy_archive
 from manager.api.backend import Backend
 from manager.api.engine.containers import ContainerHandlers
 from manager.apps.services.service_risks import migration_risks
@@ -16,7 +16,6 @@ from manager.state.keyed_changes import insert
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
@@ -133,6 +132,7 @@ class VolumeTransferHandlers:
     @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
         """Copy the volume `name` from the hold's source node to its target node."""
+        # COMPAT(peer 0.6): A newer client asks for a pass.
         await self._backend.read(call)
         hold, name = (
             volume_moves.stopped_hold(self._memory, call.parts["id"]),
@@ -140,13 +140,6 @@ class VolumeTransferHandlers:
         )
         if hold.source is None or hold.target is None or name not in hold.volumes:
             raise InvalidArgument(f"this hold does not move volume {name}")
-        target = build_target(
-            shoal_routes.VOLUME_BACKUP.path(), query=list(call.request.query.items())
-        )
-        sender = agent_client(self._backend.agents, hold.source)
-        receiver = agent_client(self._backend.agents, hold.target)
-        async with sender.send(Request("GET", target)) as archive:
-            await archive.raise_for_status()
-            async with receiver.send(Request("POST", target, body=archive.body)) as response:
-                await response.raise_for_status()
+        query = list(call.request.query.items())
+        await copy_archive(self._backend.agents, hold.source, hold.target, query)
         return call.empty()

@@ -30,6 +30,7 @@ from scripts.benchmarks import (
     logs,
     memory,
     mesh,
+    move,
     names,
     network,
     outdated,
@@ -102,6 +103,7 @@ def main() -> int:
         ("layers", _add_layers_flags),
         ("backups", _add_backups_flags),
         ("cp", _add_cp_flags),
+        ("move", _add_move_flags),
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
         ("floating-ip", _add_floating_ip_flags),
@@ -310,6 +312,13 @@ def _add_cp_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--files", type=files, default=200_000)
 
 
+def _add_move_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = move.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument("--megabytes", type=int, default=1000)
+    parser.add_argument("--files", type=int, nargs="+", default=[4, 200_000])
+    parser.add_argument("--rate", default="200mbit", help="of the link, as for `tc`")
+
+
 def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(hosts.MANAGERS, 101))
@@ -462,6 +471,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.parts, arguments.megabytes, arguments.recovery_megabytes
     ),
     "cp": lambda arguments: cp.cp(arguments.files),
+    "move": lambda arguments: move.move(arguments.megabytes, arguments.files, arguments.rate),
     "binds": lambda arguments: binds.binds(
         arguments.megabytes, arguments.files, is_writable=arguments.writable
     ),

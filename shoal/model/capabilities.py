@@ -69,6 +69,7 @@ class Capability(Enum):
     BACKUP_WAIT = "0.7", "--backup-wait"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"
     PREPARED_MOVES = "0.7", "a rebalance that fetches its image before it stops a task"
+    MOVE_PASSES = "0.7", "copying a volume before its services stop"
 
     def __init__(self, since: str, wording: str) -> None:
         self.since = since

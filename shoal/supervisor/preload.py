@@ -113,6 +113,7 @@ SHARED_MODULES = (
     "shoal.model.volumes.option_changes",
     "shoal.model.volumes.written_volumes",
     "shoal.model.api.volume_transfer",
+    "shoal.model.api.volume_moves",
     "shoal.model.host_paths",
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",

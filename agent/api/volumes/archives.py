@@ -28,6 +28,7 @@ from agent.engine.volume_replacement import (
 from agent.volumes import archives
 from agent.volumes.child_calls import answering
 from agent.volumes.image_content import is_empty
+from agent.volumes.moving.partial_copies import PartialCopies
 from agent.volumes.records import check_volume
 from shoal.common.aio.copy_watch import counted, replacing_data
 from shoal.common.engine_http.call import Call
@@ -81,7 +82,11 @@ class VolumeArchiveHandlers:
                 files = Path(plain_volume(self._engine, name).mountpoint)
                 size = await self._volumes.on_files(name, partial(copy_size, files))
         room = await asyncio.to_thread(room_of, self._volumes.directory)
-        return call.json(msgspec.structs.replace(use, room=room, size=size))
+        copy = PartialCopies(self._volumes.directory).path_of(name)
+        moved = None
+        if call.flag("measure") and await asyncio.to_thread(copy.exists):
+            moved = await asyncio.to_thread(copy_size, copy)
+        return call.json(msgspec.structs.replace(use, room=room, size=size, partial_copy=moved))
 
     @handles(shoal_routes.VOLUME_DOCKERENV)
     async def dockerenv_users(self, call: Call) -> web.StreamResponse:
@@ -143,7 +148,7 @@ class VolumeArchiveHandlers:
             key: value
             for key, _, value in (label.partition("=") for label in call.texts("label"))
         }
-        await self._check_replaceable(call)
+        await self.check_replaceable(call)
         try:
             async with (
                 self._engine.copies.running(CopyKind.IMPORT, volume=name),
@@ -152,7 +157,7 @@ class VolumeArchiveHandlers:
                 async with room_guard(staged, f"a copy of volume {name}"):
                     users = await archives.unpack(counted(call.chunks(1 << 18)), staged)
                 labels = with_users({}, users) | labels
-                check = partial(self._check_replaceable, call)
+                check = partial(self.check_replaceable, call)
                 async with replacement(self._engine, name, staged, labels, check) as replace:
                     with replacing_data():
                         await replace()
@@ -174,6 +179,9 @@ class VolumeArchiveHandlers:
         """Remove a volume and its stopped task containers, even if a service claims it."""
         name, users_of = call.text("name"), self._engine.users_of
         of_plugin = self._engine.plugins.records.get(name)
+        copies = PartialCopies(self._volumes.directory)
+        if await asyncio.to_thread(copies.discard, name) and not (await self._use(name)).exists:
+            return call.empty()
         if of_plugin is None:
             self._volumes.get(name)
             self._volumes.check_not_replicated(name)
@@ -199,7 +207,7 @@ class VolumeArchiveHandlers:
         self._engine.events.publish("volume", "destroy", name, {"driver": driver})
         return call.empty()
 
-    async def _check_replaceable(self, call: Call) -> None:
+    async def check_replaceable(self, call: Call) -> None:
         use = await self._use(name := call.text("name"))
         check_unused(self._engine, name)
         if use.has_files and not call.flag("force"):

@@ -34,7 +34,7 @@ def read_segments(descriptor: int, status: os.stat_result) -> Iterator[tuple[int
         length = min(SEGMENT_BYTES, status.st_size - offset)
         data = os.pread(descriptor, length, offset)
         while len(data) < length:
-            # If the file has shrunk, its stamp has changed, and the next pass corrects the zeros.
+            # If the file has shrunk, it has a new stamp, so the next pass reads it again.
             missing = length - len(data)
             data += os.pread(descriptor, missing, offset + len(data)) or bytes(missing)
         yield offset // SEGMENT_BYTES, data

@@ -17,9 +17,8 @@ import msgspec
 from agent.volumes.moving import blocks
 from agent.volumes.moving.directories import Directories, path_of
 from agent.volumes.moving.messages import Digests, Listing, Location, Writer
+from agent.volumes.moving.partial_copies import FILES
 
-FILES = "files"
-"""The directory of the copy itself."""
 _SCHEMA = """
     PRAGMA locking_mode = EXCLUSIVE;
     PRAGMA synchronous = OFF;
@@ -78,7 +77,9 @@ class Inventory:
         self._database.execute(query, (_key(path), _key(path)[:-1] + b"\1"))
 
     def listings(self) -> Iterator[Listing]:
-        for (listing,) in self._database.execute("SELECT listing FROM directories ORDER BY path"):
+        for (listing,) in self._database.execute(
+            "SELECT listing FROM directories ORDER BY path"
+        ):
             yield _decode(listing)
 
     def rebuild(self, output: Writer) -> None:

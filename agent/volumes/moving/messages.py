@@ -47,11 +47,14 @@ class Working(_Message):
 
 
 class Failed(_Message):
+    """Passes a failure on to the next step."""
+
     reason: str
+    is_interruption: bool
 
 
 class End(_Message):
-    pass
+    """Shows that the stream is complete."""
 
 
 class Listing(_Message):
@@ -69,6 +72,8 @@ class Listing(_Message):
 
 
 class Metadata(msgspec.Struct, array_like=True, gc=False):
+    """A file's attributes on the source; `stamp` is as in `Listing`."""
+
     mode: int
     owner: int
     group: int
@@ -84,18 +89,26 @@ class Enter(_Message):
 
 
 class Leave(_Message):
+    """Ends the changes of a directory."""
+
     metadata: Metadata
 
 
 class Remove(_Message):
+    """Removes a file, or a directory with all that it contains."""
+
     name: bytes
 
 
 class MakeDirectory(_Message):
+    """Creates an empty directory."""
+
     name: bytes
 
 
 class HardLink(_Message):
+    """Gives another name to a file that this pass has already compared."""
+
     name: bytes
     original: Location
 
@@ -125,6 +138,8 @@ class Segment(_Message):
 
 
 class Close(_Message):
+    """Ends a regular file."""
+
     size: int
     metadata: Metadata
 
@@ -194,7 +209,7 @@ def read_messages(source: BinaryIO) -> Iterator[Message]:
             if type(message) is End:
                 return
             if type(message) is Failed:
-                raise PassFailed(message.reason)
+                raise (Interrupted if message.is_interruption else PassFailed)(message.reason)
             yield message
     raise Interrupted("the stream from the other node was cut short")
 

@@ -7,15 +7,15 @@
 `list` and `send` report a failure in their stream, so it ends at `receive`, which prints it.
 """
 
-import fcntl
 import os
 import resource
 import shutil
 import sqlite3
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
+from hashlib import sha256
 from pathlib import Path
 from typing import BinaryIO
 
@@ -31,29 +31,14 @@ from agent.volumes.moving.messages import (
     Writer,
     read_messages,
 )
+from agent.volumes.moving.partial_copies import APPLIED, IN_USE, LISTED, locked
 from agent.volumes.moving.receiver import Receiver
 from agent.volumes.moving.sender import Sender
-from shoal.common.linux.libc import sync_file_system
+from shoal.model.errors import Conflict
 
 FAILED = 3
 """The exit status after `PassFailed`. After any other, the partial copy is still of use."""
-LISTED, APPLIED = "listed", "applied"
-"""Files with the token of the last inventory: before its pass begins, and after it ends."""
-_FAILURES = (PassFailed, OSError, sqlite3.Error, msgspec.MsgspecError)
-
-
-@contextmanager
-def locked(directory: Path) -> Iterator[None]:
-    """Keep others from a partial copy, and restart the time until it expires."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Interrupted("another command is moving the volume to this node") from None
-        yield
-    finally:
-        os.close(descriptor)
+_FAILURES = (PassFailed, Interrupted, Conflict, OSError, sqlite3.Error, msgspec.MsgspecError)
 
 
 def list_copy(directory: Path, boot: int, output: BinaryIO) -> None:
@@ -75,41 +60,45 @@ def list_copy(directory: Path, boot: int, output: BinaryIO) -> None:
         output.flush()
 
 
-def receive(directory: Path, boot: int, source: BinaryIO, report: Callable[[int], None]) -> None:
+def receive(
+    directory: Path, boot: int, source: BinaryIO, report: Callable[[int], None]
+) -> None:
     changes = read_messages(source)
     while isinstance(first := next(changes, None), Working):
         report(0)
     with locked(directory), closing(Inventory(directory, boot)) as inventory:
         listed = directory / LISTED
         if not listed.exists() or first != Begin(token := listed.read_text()):
-            raise Interrupted("another command is moving the volume to this node")
+            raise Conflict(IN_USE)
         listed.unlink()
         Receiver(inventory, report).run(changes)
-        sync_file_system(directory)
         (directory / APPLIED).write_text(token)
 
 
+def _print_progress(done: int) -> None:
+    os.write(sys.stdout.fileno(), b"%d\n" % done)
+
+
 def main(step: str, directory: str, boot_id: str) -> int:
-    boot, source, output = int(boot_id.replace("-", ""), 16), sys.stdin.buffer, sys.stdout.buffer
+    boot = int.from_bytes(sha256(boot_id.encode()).digest()[:7])
+    source, output = sys.stdin.buffer, sys.stdout.buffer
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # one for each level of the tree
     try:
         if step == "list":
             list_copy(Path(directory), boot, output)
         elif step == "receive":
-            receive(Path(directory), boot, source, lambda done: print(done, flush=True))
+            receive(Path(directory), boot, source, _print_progress)
         else:
             sender = Sender(directory, Writer(output), boot, is_final=step == "send-final")
             sender.run(read_messages(source))
-    except Interrupted as error:
-        print(error, file=sys.stderr)
-        return 1
     except _FAILURES as error:
+        is_interruption = isinstance(error, Interrupted | Conflict)
         if step == "receive":
-            print(error, file=sys.stderr)
-            return FAILED
+            sys.stderr.write(f"{error}\n")
+            return 1 if is_interruption else FAILED
         writer = Writer(output)
-        writer.send(Failed(str(error)))
+        writer.send(Failed(str(error), is_interruption))
         writer.flush()
     return 0
 

@@ -32,7 +32,7 @@ from agent.volumes.moving.messages import (
 )
 
 SETTLED_SECONDS = 60
-"""A younger ctime proves nothing: its clock is coarse, and direct I/O may still be under way."""
+"""A younger ctime proves nothing: its clock is coarse, and direct I/O may be under way."""
 _REPLACED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 _FILES_PER_ADVANCE = 256
 
@@ -127,7 +127,9 @@ class Sender:
         """Send a file unless its stamp shows that it is unchanged; then return its size."""
         if (stamp := known.stamps.get(name)) is not None:
             status = os.lstat(name, dir_fd=directory)
-            if stamp == self._stamp_of(status) and not self._send_link(name, known, status):
+            if stamp == self._stamp_of(status):
+                if status.st_nlink > 1 and self._send_link(name, status):
+                    return 0
                 self._note_first_name(name, known, status)
                 return min(status.st_size, status.st_blocks * 512)
         # This opens no device, even if the service has just put one in the file's place.
@@ -146,7 +148,7 @@ class Sender:
             if name in known.stamps:
                 self._change(Remove(name))
             return
-        if self._send_link(name, known, status):
+        if status.st_nlink > 1 and self._send_link(name, status):
             return
         if stat.S_ISREG(status.st_mode):
             descriptor = os.open(path, os.O_RDONLY | os.O_NOATIME)
@@ -160,10 +162,8 @@ class Sender:
             self._change(Special(name, target, status.st_rdev, metadata))
         self._note_first_name(name, known, status)
 
-    def _send_link(self, name: bytes, known: Listing, status: os.stat_result) -> bool:
+    def _send_link(self, name: bytes, status: os.stat_result) -> bool:
         """Send a hard link, if this pass has seen the file under another name."""
-        if status.st_nlink < 2:
-            return False
         if original := self._first_names.get((status.st_dev, status.st_ino)):
             self._change(HardLink(name, original))
         return original is not None
@@ -217,7 +217,7 @@ def _attributes(file: bytes | int) -> dict[bytes, bytes]:
         for name in os.listxattr(file):
             found[os.fsencode(name)] = os.getxattr(file, name)
     except OSError as error:
-        # An attribute that was just removed has changed the stamp, so the next pass reads again.
+        # The removal of an attribute changes the stamp, so the next pass reads them again.
         if error.errno not in (errno.ENOTSUP, errno.ENODATA):
             raise
     return found

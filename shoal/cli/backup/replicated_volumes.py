@@ -150,11 +150,12 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
         )
     # COMPAT(peer 0.4): A manager before 0.5 refuses the hold.
     with suppress(FailedPrecondition, InvalidArgument):
-        await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
+        if not arguments.dry_run:
+            await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
     request = MoveRequest(volumes=names, to=arguments.to)
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
     _print_effects(plan)
-    if not plan.volumes:
+    if not plan.volumes or arguments.dry_run:
         return 0
     if arguments.before:
         primary = next(s for s in await _statuses(client) if s.name == names[0]).copies[0]

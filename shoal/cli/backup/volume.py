@@ -6,10 +6,8 @@ import zlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from shlex import join
 
 from msgspec.structs import replace
-from multidict import MultiDict
 
 from shoal.cli.apps.progress.copy_display import shown_stream
 from shoal.cli.apps.targets import volume_name
@@ -24,6 +22,7 @@ from shoal.cli.backup.host_volume import (
     wait_for_reboots,
 )
 from shoal.cli.backup.restored_services import judge_services
+from shoal.cli.backup.volume_move import move_volumes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
@@ -31,10 +30,7 @@ from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.common.backup.encryption import encrypt
 from shoal.model.api.routes.shoal_routes import (
-    HOLD_COPY,
-    HOLD_CREATE,
     VOLUME_BACKUP,
-    VOLUME_REMOVE,
     VOLUME_RESTORE,
     VOLUME_STATUS,
     VOLUME_USE,
@@ -87,6 +83,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="keep the copy on the old node instead of deleting it",
     )
+    move.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="show the sizes and what would stop; move nothing",
+    )
     for command in (restore, move):
         command.add_argument(
             "--force", action="store_true", help="delete the files that the target already has"
@@ -99,7 +100,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         backup, _backup, prepare=partial(files.set_passphrase, is_new=True), needs_manager=False
     )
     set_action(restore, _restore, prepare=files.set_passphrase, needs_manager=False)
-    set_action(move, _move, needs_manager=False)
+    set_action(move, move_volumes, needs_manager=False)
     use = add_command(
         commands, "use", "switch services back to an outdated copy of their volumes"
     )
@@ -241,64 +242,6 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def _move(client: Client, arguments: argparse.Namespace) -> int:
-    names = tuple(dict.fromkeys(arguments.volumes))
-    if await replicated_volumes.replicated_among(client, names, arguments.node):
-        return await replicated_volumes.move(client, names, arguments)
-    source = await find_volume(client, names[0], arguments.node)
-    target = await find_volume(client, names[0], arguments.to)
-    names = await _with_anonymous_volumes(source, names)
-    sources = [replace(source, name=name) for name in names]
-    hold = HoldRequest(volumes=names, source=source.node, target=target.node)
-    if source.node != target.node:
-        await wait_for_reboots(client, hold)
-    for volume in sources:
-        await volume.check_exists()
-    if source.node == target.node:
-        print(f"Nothing to move: {', '.join(names)} is on {target.hostname}")
-        return 0
-    for volume in sources:
-        await volume.check_stoppable()
-        await replace(target, name=volume.name).check_writable(
-            force=arguments.force, is_confirmed=arguments.yes
-        )
-    await client.send("POST", HOLD_CREATE.path(), body=hold, query={"check": "1"})
-    await source.run_hook(arguments.before, arguments.hook_user)
-    async with services_stopped(client, hold) as hold_id:
-        for volume in sources:
-            print(f"Copying {volume.title} to {target.hostname}", flush=True)
-            query = MultiDict({"name": volume.name, "force": str(int(arguments.force))})
-            labels = (await Follower().ask(volume.use)).labels
-            query.extend([("label", f"{k}={v}") for k, v in labels.items()])
-            await client.send("POST", HOLD_COPY.path(id=hold_id), query=query)
-    print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
-    try:
-        for name in names:
-            await replace(target, name=name).wait_for_services()
-    except ClusterError:
-        print(
-            f"The copy on {source.hostname} is kept, with the data from before the move. To"
-            f" return to it: shoal volume use {join((*names, '--node', source.hostname))}",
-            file=sys.stderr,
-        )
-        raise
-    await target.run_hook(arguments.after, arguments.hook_user)
-    for volume in () if arguments.keep else sources:
-        await _remove_old_copy(volume)
-    return 0
-
-
-async def _with_anonymous_volumes(
-    source: HostVolume, names: tuple[str, ...]
-) -> tuple[str, ...]:
-    """Add the moving services' anonymous volumes, so their data moves too."""
-    found = dict.fromkeys(names)
-    for name in names if source.node else ():
-        for place in await places_of(source.client, name):
-            found |= dict.fromkeys(place.anonymous if place.node_id == source.node else ())
-    return tuple(found)
-
-
 async def _use(client: Client, arguments: argparse.Namespace) -> int:
     names = tuple(dict.fromkeys(arguments.volumes))
     if replicated := await replicated_volumes.replicated_among(client, names, ""):
@@ -330,10 +273,3 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
     if left:
         print(f"The copy on {left[0].hostname} is kept and marked as outdated.")
     return 0
-
-
-async def _remove_old_copy(volume: HostVolume) -> None:
-    try:
-        await volume.client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
-    except ClusterError as error:
-        print(f"The old {volume.title} was not removed: {error}", file=sys.stderr)

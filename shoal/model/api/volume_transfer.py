@@ -27,6 +27,7 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     `disk_used`: the bytes in use on its file system, a quick upper estimate of its size.
     `room`: what is free on the disk of the node's volumes, also if this one does not exist.
     `size`: what a copy of it takes; only with the flag `measure`, which visits every file.
+    `partial_copy`: with that flag, the room that an interrupted move to this node has taken.
     """
 
     exists: bool = False
@@ -35,9 +36,10 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     users: tuple[VolumeUser, ...] = ()
     disk_used: int | None = None
     is_replicated: bool = False
-    # COMPAT(peer 0.6): An older agent reports neither.
+    # COMPAT(peer 0.6): An older agent reports none of these.
     room: DiskRoom | None = None
     size: CopySize | None = None
+    partial_copy: CopySize | None = None
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):

@@ -31,6 +31,7 @@ Feature = Literal[
     "self-test",
     "traffic",
     "volume jobs",
+    "volume moves",
 ]
 
 _VARIABLE = re.compile(r"\{(\w+)(\*?)\}")

@@ -575,6 +575,8 @@ HOLD_RENEW = Route("POST", "/shoal/v1/volume/holds/{id}/renew", ADMIN)
 """Renew a hold."""
 HOLD_COPY = Route("POST", "/shoal/v1/volume/holds/{id}/copy", ADMIN, stream=True)
 """Copy the volume."""
+VOLUME_MOVE_PASS = Route("POST", "/shoal/v1/volume/move-pass", ADMIN, stream=True)
+"""Copy a volume's changes to the node that it moves to, and stream the progress."""
 HOLD_FINISH = Route("POST", "/shoal/v1/volume/holds/{id}/finish", ADMIN)
 """Release a hold, and pin the services to the copy's node."""
 HOLD_RELEASE = Route("DELETE", "/shoal/v1/volume/holds/{id}", ADMIN)
@@ -667,6 +669,18 @@ JOB_SWITCH = _volume_job("switch")
 JOB_TEST = _volume_job("test")
 JOB_EMPTY = _volume_job("empty", "volume restore")
 JOB_SWAP = _volume_job("staged/{id}/swap", "volume restore", stream=False)
+
+
+def _move_step(path: str, audit: str | None = None, *, stream: bool = True) -> Route:
+    path = f"/shoal/volume-moves/{path}"
+    return Route("POST", path, ADMIN, stream=stream, audit=audit, feature="volume moves")
+
+
+MOVE_LIST = _move_step("list")
+MOVE_SEND = _move_step("send", "volume backup")
+MOVE_RECEIVE = _move_step("receive")
+MOVE_LABELS = _move_step("labels", stream=False)
+MOVE_SWAP = _move_step("swap", "volume restore", stream=False)
 COPY_INSPECT = Route(
     "POST", "/shoal/copies/inspect", ADMIN, workers=True, audit=None, feature="replication"
 )

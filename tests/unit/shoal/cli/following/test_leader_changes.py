@@ -40,8 +40,8 @@ REPEATABLE = {
     *(api.RECREATION_DEFINITION, api.RECREATION_RESTORE),
 }
 """Writes without a request ID that are safe to send twice."""
-TRANSFERS = {api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.HOLD_COPY, api.VOLUME_USE}
-"""A node carries these out, and none can be resumed: the command fails, and ends its hold."""
+TRANSFERS = {api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_MOVE_PASS, api.VOLUME_USE}
+"""A node carries these out, and none is repeated: the command fails, and ends its hold."""
 
 
 @pytest.fixture

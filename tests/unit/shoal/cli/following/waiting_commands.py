@@ -59,6 +59,7 @@ from shoal.model.api.volume_backups import (
     VolumeBackup,
     VolumeBackupStatus,
 )
+from shoal.model.api.volume_moves import MoveEvent
 from shoal.model.api.volume_transfer import (
     HoldRequest,
     HoldStatus,
@@ -303,6 +304,7 @@ def _held(node: str) -> dict[Route, object]:
         api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
         api.SERVICE_VERIFY: ROLLOUT,
         api.HOLD_CREATE: hold,
+        api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True)]),
         api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
         **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
         **dict.fromkeys((api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_USE), "done"),

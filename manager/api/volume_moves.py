@@ -1,0 +1,102 @@
+"""Carries out one pass of a volume's move, for as long as its request lasts."""
+
+import asyncio
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.agents import move_passes
+from manager.agents.agent_http import agent_client
+from manager.api.backend import Backend
+from manager.api.leader_relay import relay_to_leader
+from manager.operations.lookup import find_node
+from manager.volumes.moves import stopped_hold
+from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.copy_watch import CopyWatch
+from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.client_request import Request, build_target
+from shoal.common.engine_http.router import handles
+from shoal.model.api.routes import shoal_routes
+from shoal.model.api.volume_moves import MoveEvent, MovePass, MoveSwap
+from shoal.model.capabilities import Capability, reported_capabilities
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.objects import Node
+from shoal.model.volumes.copy_progress import CopyKind
+
+_PROGRESS_SECONDS = 0.5
+
+
+class VolumeMoveHandlers:
+    """Handlers over `manager.agents.move_passes`."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._memory = backend.operations.memory
+
+    @handles(shoal_routes.VOLUME_MOVE_PASS)
+    async def run_pass(self, call: Call) -> web.StreamResponse:
+        request = await call.body(MovePass)
+        await self._backend.read(call)
+        source = find_node(self._memory, request.source)
+        target = find_node(self._memory, request.target)
+        if source.id == target.id:
+            raise InvalidArgument("source and target must be different nodes", field="Target")
+        if request.hold or request.is_whole:
+            self._check_hold(request, source, target)
+        # The dashboard lists the leader's copies.
+        leader = self._backend.leader()
+        if leader is not None and _makes_passes(self._memory.node(leader)):
+            relayed = await relay_to_leader(self._backend, call, request, is_stream=True)
+            if relayed is not None:
+                return relayed
+        stream = await call.stream("application/json")
+        try:
+            async with (
+                self._backend.copies.running(
+                    CopyKind.MOVE, volume=request.volume, node=target.name
+                ) as watch,
+                alongside(_send_progress(stream, watch)),
+            ):
+                result = await self._copy(request, source, target)
+        except ClusterError as error:
+            result = MoveEvent(error=str(error))
+        await stream.json(result)
+        return stream.response
+
+    def _check_hold(self, request: MovePass, source: Node, target: Node) -> None:
+        hold = stopped_hold(self._memory, request.hold)
+        is_between = (hold.source, hold.target) == (source.id, target.id)
+        if not is_between or request.volume not in hold.volumes:
+            raise InvalidArgument(f"this hold does not move volume {request.volume}")
+
+    async def _copy(self, request: MovePass, source: Node, target: Node) -> MoveEvent:
+        agents, name = self._backend.agents, request.volume
+        query = [("name", name), ("force", str(int(request.force)))]
+        if request.is_whole:
+            status = build_target(shoal_routes.VOLUME_STATUS.path(), query={"name": name})
+            use = await agent_client(agents, source.id).fetch_json(Request("GET", status))
+            query += [("label", f"{key}={value}") for key, value in use["Labels"].items()]
+            await move_passes.copy_archive(agents, source.id, target.id, query)
+            return MoveEvent(is_done=True)
+        for node in (source, target):
+            if not _makes_passes(node):  # COMPAT(peer 0.6)
+                return MoveEvent(obstacle=f"node {node.name} runs a release before 0.7")
+        query.append(("final", str(int(bool(request.hold)))))
+        query.append(("size", str(request.size or 0)))
+        result = await move_passes.copy_changes(agents, source.id, target.id, query)
+        if result.is_done and request.hold:
+            labels = await move_passes.final_labels(agents, source.id, name)
+            self._check_hold(request, source, target)
+            swap = MoveSwap(token=result.token, labels=labels)
+            await move_passes.swap_copy(agents, target.id, query, swap)
+        return replace(result, token="")
+
+
+def _makes_passes(node: Node | None) -> bool:
+    return node is not None and Capability.MOVE_PASSES in (reported_capabilities(node) or ())
+
+
+async def _send_progress(stream: Stream, watch: CopyWatch) -> None:
+    while True:
+        await stream.json(MoveEvent(progress=watch.progress()))
+        await asyncio.sleep(_PROGRESS_SECONDS)

@@ -1,0 +1,174 @@
+"""`shoal volume move`: copies volumes while their services run, then stops those briefly."""
+
+import argparse
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from shlex import join
+
+from msgspec.structs import replace
+
+from shoal.cli.backup import replicated_volumes
+from shoal.cli.backup.host_volume import (
+    HostVolume,
+    find_volume,
+    places_of,
+    services_stopped,
+    wait_for_reboots,
+)
+from shoal.cli.backup.move_passes import MovingVolume, copy_in_advance
+from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.common.error_text import printable
+from shoal.model.api.routes.shoal_routes import HOLD_CREATE, VOLUME_REMOVE, VOLUME_STATUS
+from shoal.model.api.volume_moves import PARTIAL_COPY_TIME
+from shoal.model.api.volume_transfer import HoldRequest, VolumeUse
+from shoal.model.errors import ClusterError
+from shoal.model.volumes.room import Comparison, CopySize, Fit, compare, total_size
+
+
+async def move_volumes(client: Client, arguments: argparse.Namespace) -> int:
+    names = tuple(dict.fromkeys(arguments.volumes))
+    if await replicated_volumes.replicated_among(client, names, arguments.node):
+        return await replicated_volumes.move(client, names, arguments)
+    source = await find_volume(client, names[0], arguments.node)
+    target = await find_volume(client, names[0], arguments.to)
+    names = await _with_anonymous_volumes(source, names)
+    sources = [replace(source, name=name) for name in names]
+    hold = HoldRequest(volumes=names, source=source.node, target=target.node)
+    if source.node != target.node and not arguments.dry_run:
+        await wait_for_reboots(client, hold)
+    for volume in sources:
+        await volume.check_exists()
+    if source.node == target.node:
+        print(f"Nothing to move: {', '.join(names)} is on {target.hostname}")
+        return 0
+    for volume in sources:
+        await volume.check_stoppable()
+        await replace(target, name=volume.name).check_writable(
+            force=arguments.force, is_confirmed=arguments.yes or arguments.dry_run
+        )
+    await client.send("POST", HOLD_CREATE.path(), body=hold, query={"check": "1"})
+    if arguments.before:  # the hook runs only after the first copy, which may take hours
+        await source.hook_container(arguments.hook_user)
+    uses = [await _measure(volume) for volume in sources]
+    comparison = await _compare_sizes(names, uses, target)
+    comparison.check(f"Free some space on {target.hostname}, or choose another node")
+    if arguments.dry_run:
+        _print_plan(sources, uses, target, comparison)
+        return 0
+    if comparison.fit is Fit.DOUBTFUL:
+        print(f"warning: {printable(comparison.text)}", file=sys.stderr)
+    await _copy(sources, uses, target, hold, arguments)
+    print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
+    await _wait_for_services(names, source, target)
+    await target.run_hook(arguments.after, arguments.hook_user)
+    for volume in () if arguments.keep else sources:
+        await _remove_old_copy(volume)
+    return 0
+
+
+async def _measure(volume: HostVolume) -> VolumeUse:
+    query = volume.query | {"measure": "1"}
+    return await volume.client.get(VOLUME_STATUS.path(), VolumeUse, query=query)
+
+
+async def _compare_sizes(
+    names: tuple[str, ...], uses: list[VolumeUse], target: HostVolume
+) -> Comparison:
+    """The room that an interrupted move has taken on the target counts as free."""
+    there = [await _measure(replace(target, name=name)) for name in names]
+    copied = total_size(use.partial_copy for use in there if use.partial_copy)
+    if (room := there[-1].room) is not None:
+        files = None if room.usable_files is None else room.usable_files + copied.files
+        room = replace(room, free=room.free + (copied.expected or 0), usable_files=files)
+    size = total_size(use.size or CopySize() for use in uses)
+    return compare(f"a copy of {', '.join(names)}", size, target.hostname, room)
+
+
+def _print_plan(
+    sources: list[HostVolume], uses: list[VolumeUse], target: HostVolume, sizes: Comparison
+) -> None:
+    for volume in sources:
+        print(printable(f"Would move {volume.title} to {target.hostname}"))
+    if services := sorted({user.service for use in uses for user in use.users}):
+        print(printable(f"Would restart {', '.join(services)} on {target.hostname}"))
+    if sizes.text:
+        print(printable(f"{sizes.text[0].upper()}{sizes.text[1:]}."))
+
+
+async def _copy(
+    sources: list[HostVolume],
+    uses: list[VolumeUse],
+    target: HostVolume,
+    hold: HoldRequest,
+    arguments: argparse.Namespace,
+) -> None:
+    """Copy the volumes, and pin their services to the target."""
+    moving: dict[str, MovingVolume] = {}
+    for volume, use in zip(sources, uses, strict=True):
+        print(f"Copying {volume.title} to {target.hostname}", flush=True)
+        size = use.size.expected if use.size else None
+        moving[volume.name] = MovingVolume(volume, target, size, force=arguments.force)
+    with _naming_partial_copies(moving, target, force=arguments.force):
+        await copy_in_advance(list(moving.values()))
+        await wait_for_reboots(target.client, hold)
+        for volume in sources:
+            await Follower().ask(volume.check_stoppable)
+        await sources[0].run_hook(arguments.before, arguments.hook_user)
+        async with services_stopped(target.client, hold) as hold_id:
+            for copy in moving.values():
+                await copy.finish(hold_id)
+
+
+@contextmanager
+def _naming_partial_copies(
+    moving: dict[str, MovingVolume], target: HostVolume, *, force: bool
+) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        if names := [name for name, volume in moving.items() if volume.has_partial_copy]:
+            hours = PARTIAL_COPY_TIME.total_seconds() / 3600
+            removal = join(("shoal", "volume", "rm", *names, "--node", target.hostname))
+            # With --force, that command would also delete the target's own volume.
+            other_way = "" if force else f", or delete the copy with `{removal}`"
+            print(
+                f"The services stay on their node. {target.hostname} keeps the partial copy for"
+                f" {hours:.0f} hours: repeat the command to continue{other_way}.",
+                file=sys.stderr,
+            )
+        raise
+
+
+async def _wait_for_services(
+    names: tuple[str, ...], source: HostVolume, target: HostVolume
+) -> None:
+    try:
+        for name in names:
+            await replace(target, name=name).wait_for_services()
+    except ClusterError:
+        print(
+            f"The copy on {source.hostname} is kept, with the data from before the move. To"
+            f" return to it: shoal volume use {join((*names, '--node', source.hostname))}",
+            file=sys.stderr,
+        )
+        raise
+
+
+async def _with_anonymous_volumes(
+    source: HostVolume, names: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Add the moving services' anonymous volumes, so their data moves too."""
+    found = dict.fromkeys(names)
+    for name in names if source.node else ():
+        for place in await places_of(source.client, name):
+            found |= dict.fromkeys(place.anonymous if place.node_id == source.node else ())
+    return tuple(found)
+
+
+async def _remove_old_copy(volume: HostVolume) -> None:
+    try:
+        await volume.client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
+    except ClusterError as error:
+        print(f"The old {volume.title} was not removed: {error}", file=sys.stderr)
