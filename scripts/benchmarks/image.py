@@ -10,12 +10,12 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks.tools.host import Host, sandbox, wait_until
+from scripts.benchmarks.tools.link_rate import limited_links
 
 LAYERS = 4
 MEGABYTE = 1_000_000
@@ -30,7 +30,7 @@ def image(replicas: int, megabytes: int) -> dict[str, Any]:
         work = Path(directory)
         loads = _load_at_once(hosts, work, megabytes)
         unshaped = _start(hosts, work, "unshaped", replicas, megabytes)
-        with _links_of(hosts, RATE):
+        with limited_links(hosts, RATE):
             copy = _bare_copy(hosts, work / "loaded.tar")
             shaped = _start(hosts, work, "shaped", replicas, megabytes)
     return {
@@ -94,22 +94,6 @@ def _start(
     running = f"{replicas} running tasks"
     wait_until(lambda: hosts[0].running(name) == replicas, running, _SECONDS)
     return time.monotonic() - began
-
-
-@contextmanager
-def _links_of(hosts: Sequence[Host], rate: str) -> Iterator[None]:
-    """Limit what each host sends and receives, inside the sandbox's own namespaces."""
-    links = hosts[0].netns.rpartition("-")[0] + "-link"
-    devices = [(host.netns, "eth0") for host in hosts]
-    devices += [(links, host.netns.rpartition("-")[2]) for host in hosts]
-    with ExitStack() as stack:
-        for netns, device in devices:
-            qdisc = ("dev", device, "root")
-            limit = ("tbf", "rate", rate, "burst", "256kb", "latency", "100ms")
-            subprocess.run(["tc", "-n", netns, "qdisc", "add", *qdisc, *limit], check=True)
-            remove = ["tc", "-n", netns, "qdisc", "del", *qdisc]
-            stack.callback(subprocess.run, remove, check=True)
-        yield
 
 
 def _bare_copy(hosts: Sequence[Host], file: Path) -> float:
