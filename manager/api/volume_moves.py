@@ -41,7 +41,7 @@ class VolumeMoveHandlers:
         target = find_node(self._memory, request.target)
         if source.id == target.id:
             raise InvalidArgument("source and target must be different nodes", field="Target")
-        if request.hold or request.is_whole:
+        if request.hold or request.token or request.is_whole:
             self._check_hold(request, source, target)
         # The dashboard lists the leader's copies.
         leader = self._backend.leader()
@@ -78,18 +78,18 @@ class VolumeMoveHandlers:
             query += [("label", f"{key}={value}") for key, value in use["Labels"].items()]
             await move_passes.copy_archive(agents, source.id, target.id, query)
             return MoveEvent(is_done=True)
+        if request.token:
+            labels = await move_passes.final_labels(agents, source.id, name)
+            swap = MoveSwap(token=request.token, labels=labels)
+            await move_passes.swap_copy(agents, target.id, query, swap)
+            return MoveEvent(is_done=True)
         for node in (source, target):
             if not _makes_passes(node):  # COMPAT(peer 0.6)
                 return MoveEvent(obstacle=f"node {node.name} runs a release before 0.7")
         query.append(("final", str(int(bool(request.hold)))))
         query.append(("size", str(request.size or 0)))
         result = await move_passes.copy_changes(agents, source.id, target.id, query)
-        if result.is_done and request.hold:
-            labels = await move_passes.final_labels(agents, source.id, name)
-            self._check_hold(request, source, target)
-            swap = MoveSwap(token=result.token, labels=labels)
-            await move_passes.swap_copy(agents, target.id, query, swap)
-        return replace(result, token="")
+        return result if request.hold else replace(result, token="")
 
 
 def _makes_passes(node: Node | None) -> bool:

@@ -147,6 +147,6 @@ def test_volume_is_copied_whole_if_a_pass_cannot_copy_it(pair: Cluster) -> None:
     copy.mkdir(parents=True)
     (copy / "files").touch()
     said = shoal(pair, "m1", "volume", "move", "logs", "--to=m1")
-    assert "the services of logs stop for the whole copy" in said
+    assert "its services stop for the whole copy" in said
     assert (volumes_of(pair, "m1") / "logs/_data/file").read_bytes() == content
     assert not copy.exists()

@@ -124,14 +124,14 @@ class Sender:
         return subdirectories
 
     def _compare(self, directory: int, name: bytes, known: Listing) -> int:
-        """Send a file unless its stamp shows that it is unchanged; then return its size."""
+        """Send a file unless its stamp shows that it is unchanged; then return its room."""
         if (stamp := known.stamps.get(name)) is not None:
             status = os.lstat(name, dir_fd=directory)
             if stamp == self._stamp_of(status):
                 if status.st_nlink > 1 and self._send_link(name, status):
                     return 0
                 self._note_first_name(name, known, status)
-                return min(status.st_size, status.st_blocks * 512)
+                return status.st_blocks * 512
         # This opens no device, even if the service has just put one in the file's place.
         handle = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
         try:
@@ -180,12 +180,15 @@ class Sender:
             settle(descriptor)
         self._change(Open(name))
         has_holes, seen = blocks.is_sparse(status), set[int]()
+        room = status.st_blocks * 512  # the total of the progress is the volume's room
         for number, data in blocks.read_segments(descriptor, status):
             seen.add(number)
             copied = known.get(number, b"")
             if segment := blocks.difference(number, data, copied, has_holes=has_holes):
                 self._change(segment, len(data))
-            self._output.advance(len(data))
+            passed = min(room, blocks.SEGMENT_BYTES)
+            self._output.advance(passed)
+            room -= passed
         for number in known.keys() - seen:
             self._change(blocks.hole(number))
         self._change(Close(status.st_size, metadata))

@@ -14,7 +14,7 @@ from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import HOLD_COPY, VOLUME_MOVE_PASS
 from shoal.model.api.volume_moves import MoveEvent, MovePass
-from shoal.model.errors import Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.volumes.copy_progress import CopyProgress
 
 _SHORT_PASS_SECONDS = 20.0
@@ -34,7 +34,12 @@ class MovingVolume:
             volume=source.name, source=source.node, target=target.node, force=force, size=size
         )
         self._is_manager_old = False
+        self._token = ""
         self.has_partial_copy = False
+
+    @property
+    def is_copied_whole(self) -> bool:
+        return self._request.is_whole
 
     async def copy_in_advance(self) -> float:
         """Make one pass while the services run; return its seconds."""
@@ -43,36 +48,44 @@ class MovingVolume:
             await self._run_pass(self._request, f"Copying {self._source.name}")
         return monotonic() - began
 
-    async def finish(self, hold: str) -> None:
-        """Complete the copy while the services are stopped, and make it the target's volume."""
-        name = self._source.name
+    async def copy_last_changes(self, hold: str) -> None:
+        """Complete the partial copy while the services are stopped."""
         if not self._request.is_whole:
-            await self._run_pass(replace(self._request, hold=hold), f"Last changes of {name}")
+            title = f"Last changes of {self._source.name}"
+            await self._run_pass(replace(self._request, hold=hold), title)
+
+    async def hand_over(self, hold: str) -> None:
+        """Give the target its volume: the completed copy, or else a whole one."""
+        name = self._source.name
         if self._is_manager_old:  # COMPAT(peer 0.6)
             query = MultiDict({"name": name, "force": str(int(self._request.force))})
             labels = (await Follower().ask(self._source.use)).labels
             query.extend([("label", f"{k}={v}") for k, v in labels.items()])
             await self._source.client.send("POST", HOLD_COPY.path(id=hold), query=query)
-        elif self._request.is_whole:
-            await self._run_pass(replace(self._request, hold=hold), f"Copying {name}")
+        else:
+            request = replace(self._request, hold=hold, token=self._token)
+            if (last := await self._follow(request, f"Copying {name}")).obstacle:
+                raise FailedPrecondition(f"volume {name} was not moved: {last.obstacle}")
         self.has_partial_copy = False
 
     async def _run_pass(self, request: MovePass, title: str) -> None:
         try:
-            obstacle = await self._follow(request, title)
+            last = await self._follow(request, title)
         except UnknownRoute:  # COMPAT(peer 0.6)
-            obstacle, self._is_manager_old = "the manager runs a release before 0.7", True
-        if obstacle:
+            last = MoveEvent(obstacle="the manager runs a release before 0.7")
+            self._is_manager_old = True
+        self._token = last.token
+        if last.obstacle:
             self._request = replace(self._request, is_whole=True)
             self.has_partial_copy = False
             print(
-                f"warning: the services of {request.volume} stop for the whole copy, because"
-                f" copying it in advance has failed: {printable(obstacle)}",
+                f"warning: {request.volume} cannot be copied in advance, so its services stop"
+                f" for the whole copy: {printable(last.obstacle)}",
                 file=sys.stderr,
             )
 
-    async def _follow(self, request: MovePass, title: str) -> str:
-        """Return the pass's obstacle, if any."""
+    async def _follow(self, request: MovePass, title: str) -> MoveEvent:
+        """Return the pass's last event, unless that is an error."""
         progress, client = CopyProgress(), self._source.client
         with showing_copy(title, lambda _: progress):
             async with client.stream("POST", VOLUME_MOVE_PASS.path(), body=request) as chunks:
@@ -83,7 +96,7 @@ class MovingVolume:
                             f"volume {request.volume} was not moved: {event.error}"
                         )
                     if event.is_last:
-                        return event.obstacle
+                        return event
                     progress = event.progress or progress
             raise Unavailable(
                 f"volume {request.volume} was not moved: the copy was interrupted"
@@ -98,3 +111,11 @@ async def copy_in_advance(volumes: list[MovingVolume]) -> None:
         if seconds < _SHORT_PASS_SECONDS or seconds > before * _SHRINKING:
             return
         before = seconds
+
+
+async def finish_copies(volumes: list[MovingVolume], hold: str) -> None:
+    """The slow steps come first, so that an interruption leaves the target no stale volume."""
+    for volume in volumes:
+        await volume.copy_last_changes(hold)
+    for volume in sorted(volumes, key=lambda volume: not volume.is_copied_whole):
+        await volume.hand_over(hold)

@@ -16,7 +16,7 @@ from shoal.cli.backup.host_volume import (
     services_stopped,
     wait_for_reboots,
 )
-from shoal.cli.backup.move_passes import MovingVolume, copy_in_advance
+from shoal.cli.backup.move_passes import MovingVolume, copy_in_advance, finish_copies
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
@@ -52,8 +52,7 @@ async def move_volumes(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.before:  # the hook runs only after the first copy, which may take hours
         await source.hook_container(arguments.hook_user)
     uses = [await _measure(volume) for volume in sources]
-    comparison = await _compare_sizes(names, uses, target)
-    comparison.check(f"Free some space on {target.hostname}, or choose another node")
+    comparison = await _check_room(names, uses, target)
     if arguments.dry_run:
         _print_plan(sources, uses, target, comparison)
         return 0
@@ -73,17 +72,19 @@ async def _measure(volume: HostVolume) -> VolumeUse:
     return await volume.client.get(VOLUME_STATUS.path(), VolumeUse, query=query)
 
 
-async def _compare_sizes(
+async def _check_room(
     names: tuple[str, ...], uses: list[VolumeUse], target: HostVolume
 ) -> Comparison:
-    """The room that an interrupted move has taken on the target counts as free."""
+    """Refuse copies that cannot fit. The room that partial copies have taken counts as free."""
     there = [await _measure(replace(target, name=name)) for name in names]
     copied = total_size(use.partial_copy for use in there if use.partial_copy)
     if (room := there[-1].room) is not None:
         files = None if room.usable_files is None else room.usable_files + copied.files
         room = replace(room, free=room.free + (copied.expected or 0), usable_files=files)
     size = total_size(use.size or CopySize() for use in uses)
-    return compare(f"a copy of {', '.join(names)}", size, target.hostname, room)
+    comparison = compare(f"a copy of {', '.join(names)}", size, target.hostname, room)
+    comparison.check(f"Free some space on {target.hostname}, or choose another node")
+    return comparison
 
 
 def _print_plan(
@@ -112,13 +113,14 @@ async def _copy(
         moving[volume.name] = MovingVolume(volume, target, size, force=arguments.force)
     with _naming_partial_copies(moving, target, force=arguments.force):
         await copy_in_advance(list(moving.values()))
+        if any(volume.is_copied_whole for volume in moving.values()):  # room may have run out
+            await _check_room(hold.volumes, [await _measure(v) for v in sources], target)
         await wait_for_reboots(target.client, hold)
         for volume in sources:
             await Follower().ask(volume.check_stoppable)
         await sources[0].run_hook(arguments.before, arguments.hook_user)
         async with services_stopped(target.client, hold) as hold_id:
-            for copy in moving.values():
-                await copy.finish(hold_id)
+            await finish_copies(list(moving.values()), hold_id)
 
 
 @contextmanager

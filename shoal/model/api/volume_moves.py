@@ -16,10 +16,10 @@ class MovePass(FullJSON, frozen=True, kw_only=True):
     """A request to bring the partial copy of `volume` on `target` up to date.
 
     Attributes:
-        hold: the hold that has stopped the volume's tasks. The pass is then the final one, and
-            the copy becomes the target's volume.
-        force: that may replace files.
-        is_whole: the final pass sends an archive of all files, and needs no partial copy.
+        hold: the hold that has stopped the volume's tasks. The pass is then the final one.
+        token: from the final pass. Nothing is copied; the copy becomes the target's volume.
+        is_whole: needs no partial copy: an archive of all files becomes the target's volume.
+        force: the target's volume may have files, which are replaced.
         size: the volume's bytes, for the progress.
     """
 
@@ -27,8 +27,9 @@ class MovePass(FullJSON, frozen=True, kw_only=True):
     source: str
     target: str
     hold: str = ""
-    force: bool = False
+    token: str = ""
     is_whole: bool = False
+    force: bool = False
     size: int | None = None
 
 
@@ -38,7 +39,7 @@ class MoveEvent(FullJSON, frozen=True, kw_only=True):
     Attributes:
         error: why the pass was interrupted. The partial copy is kept.
         obstacle: why only a whole copy can move the volume. The partial copy is deleted.
-        token: from a node, names the state of its partial copy.
+        token: after the final pass, names the completed copy.
     """
 
     progress: CopyProgress | None = None

@@ -304,7 +304,7 @@ def _held(node: str) -> dict[Route, object]:
         api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
         api.SERVICE_VERIFY: ROLLOUT,
         api.HOLD_CREATE: hold,
-        api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True)]),
+        api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True, token="t")]),
         api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
         **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
         **dict.fromkeys((api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_USE), "done"),
