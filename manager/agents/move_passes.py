@@ -8,8 +8,10 @@ import msgspec
 from manager.agents.agent_http import agent_client, node_title
 from manager.agents.connector import AgentConnector
 from shoal.common.aio.copy_watch import counted, follow_progress, replacing_data
+from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request, build_target
 from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.route import Route
 from shoal.model.api.volume_moves import MoveEvent, MoveSwap
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -19,19 +21,18 @@ async def copy_changes(
     agents: AgentConnector, source: NodeID, target: NodeID, query: Sequence[Header]
 ) -> MoveEvent:
     """Bring the target's partial copy up to date, and return the target's last event."""
-    steps = (
-        (target, shoal_routes.MOVE_LIST),
-        (source, shoal_routes.MOVE_SEND),
-        (target, shoal_routes.MOVE_RECEIVE),
-    )
+
+    async def begin(node: NodeID, route: Route, body: bytes | AsyncIterator[bytes]) -> Response:
+        request = Request("POST", build_target(route.path(), query=query), body=body)
+        response = await stack.enter_async_context(agent_client(agents, node).send(request))
+        await response.raise_for_status()
+        return response
+
     async with AsyncExitStack() as stack:
-        body: bytes | AsyncIterator[bytes] = b""
-        for node, route in steps:
-            request = Request("POST", build_target(route.path(), query=query), body=body)
-            response = await stack.enter_async_context(agent_client(agents, node).send(request))
-            await response.raise_for_status()
-            body = response.body
-        async for line in response.lines():
+        inventory = await begin(target, shoal_routes.MOVE_LIST, b"")
+        changes = await begin(source, shoal_routes.MOVE_SEND, inventory.body)
+        events = await begin(target, shoal_routes.MOVE_RECEIVE, changes.body)
+        async for line in events.lines():
             if (event := msgspec.json.decode(line, type=MoveEvent)).is_last:
                 return event
             follow_progress(event.progress)

@@ -140,13 +140,36 @@ def test_service_starts_on_its_old_node_if_the_final_pass_is_interrupted(pair: C
     assert not copy.exists()
 
 
+@pytest.fixture
+def small_disk(pair: Cluster) -> Iterator[Path]:
+    """Give m1 a disk of 40 MiB for its volumes; yield it as this process sees it."""
+    volumes, agent = volumes_of(pair, "m1"), pair.pids("m1")["agent"]
+    volumes.mkdir(exist_ok=True)
+    inside = ("nsenter", f"--target={agent}", "--mount")
+    subprocess.run(
+        [*inside, "mount", "-t", "tmpfs", "-o", "size=40m", "none", volumes], check=True
+    )
+    yield Path(f"/proc/{agent}/root{volumes}")
+    subprocess.run([*inside, "umount", "--lazy", volumes], check=True)
+
+
 @pytest.mark.release
-def test_volume_is_copied_whole_if_a_pass_cannot_copy_it(pair: Cluster) -> None:
-    content = create_with_files(pair, "logs").read_bytes()
-    copy = volumes_of(pair, "m1") / ".partial-copies/logs"
-    copy.mkdir(parents=True)
-    (copy / "files").touch()
-    said = shoal(pair, "m1", "volume", "move", "logs", "--to=m1")
+def test_move_to_a_small_disk_is_refused_or_falls_back_to_a_whole_copy(
+    pair: Cluster, small_disk: Path
+) -> None:
+    volume = create_with_files(pair, "logs").parent
+    container, move = container_of(pair, "w1", "logs"), ("volume", "move", "logs", "--to=m1")
+    for name in ("new", "old"):
+        (volume / name).mkdir()
+        (volume / name / "log").write_bytes(content := os.urandom(24 << 20))
+    assert "the disk of m1 has no room for a copy of logs" in shoal(pair, "m1", *move, status=1)
+    assert container_of(pair, "w1", "logs") == container
+
+    (volume / "new/log").unlink()
+    shoal(pair, "m1", *move, "--before=false", status=1)
+    # The partial copy fills over half of the disk, and a pass would hold the file twice.
+    said = shoal(pair, "m1", *move, "--before=mv /v/old/log /v/new/log")
     assert "its services stop for the whole copy" in said
-    assert (volumes_of(pair, "m1") / "logs/_data/file").read_bytes() == content
-    assert not copy.exists()
+    assert (small_disk / "logs/_data/new/log").read_bytes() == content
+    assert not (small_disk / ".partial-copies/logs").exists()
+    pair.docker("m1", "service", "rm", "logs")

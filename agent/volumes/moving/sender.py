@@ -51,7 +51,8 @@ class Sender:
         self._settled_before = time.time_ns() - SETTLED_SECONDS * 10**9
         self._stamping_devices: dict[int, bool] = {}
         self._first_names: dict[tuple[int, int], Location] = {}
-        self._unentered: Location | None = None
+        self._directory: Location = ()
+        self._is_entered = False
 
     def run(self, inventory: Iterator[Message]) -> None:
         listings = self._listings(inventory)
@@ -90,10 +91,14 @@ class Sender:
         if self._is_final or error.errno not in _REPLACED:
             raise failure_at(path, error) from error
 
+    def _begin_directory(self, path: Location) -> None:
+        """The receiver hears of a directory only with its first change."""
+        self._directory, self._is_entered = path, False
+
     def _change(self, message: Message, size: int = 100) -> None:
-        if self._unentered is not None:
-            self._output.send(Enter(self._unentered))
-            self._unentered = None
+        if not self._is_entered:
+            self._output.send(Enter(self._directory))
+            self._is_entered = True
         self._output.send(message, size)
 
     def _send_directory(self, directory: int, known: Listing) -> set[bytes]:
@@ -104,7 +109,7 @@ class Sender:
             for entry in entries:
                 is_directory = entry.is_dir(follow_symlinks=False)
                 (subdirectories if is_directory else files).add(entry.name)
-        self._unentered = known.path
+        self._begin_directory(known.path)
         for name in (known.stamps.keys() - files) | (known.directories - subdirectories):
             self._change(Remove(name))
         for name in subdirectories - known.directories:
@@ -118,7 +123,7 @@ class Sender:
             if not count % _FILES_PER_ADVANCE:
                 self._output.advance(unchanged)
                 unchanged = 0
-        if self._unentered is None or metadata.stamp is None or metadata.stamp != known.stamp:
+        if self._is_entered or metadata.stamp is None or metadata.stamp != known.stamp:
             self._change(Leave(metadata))
         self._output.advance(unchanged)
         return subdirectories
