@@ -4,7 +4,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 
 from aiohttp import web
@@ -51,8 +51,14 @@ class VolumeMoveHandlers:
     ) -> None:
         self._engine = engine
         self._check_replaceable = check_replaceable
-        self._copies = PartialCopies(engine.volumes.directory)
-        self._boot_id = host_boot_id(engine.run_directory)
+
+    @cached_property
+    def _copies(self) -> PartialCopies:
+        return PartialCopies(self._engine.volumes.directory)
+
+    @cached_property
+    def _boot_id(self) -> str:
+        return host_boot_id(self._engine.run_directory)
 
     @handles(shoal_routes.MOVE_LIST)
     async def list_copy(self, call: Call) -> web.StreamResponse:
