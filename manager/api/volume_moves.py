@@ -84,7 +84,8 @@ class VolumeMoveHandlers:
             await move_passes.swap_copy(agents, target.id, query, swap)
             return MoveEvent(is_done=True)
         for node in (source, target):
-            if not _makes_passes(node):  # COMPAT(peer 0.6)
+            # COMPAT(peer 0.6): An older agent only sends and takes archives.
+            if not _makes_passes(node):
                 return MoveEvent(obstacle=f"node {node.name} runs a release before 0.7")
         query.append(("final", str(int(bool(request.hold)))))
         query.append(("size", str(request.size or 0)))

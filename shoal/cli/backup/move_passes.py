@@ -57,7 +57,8 @@ class MovingVolume:
     async def hand_over(self, hold: str) -> None:
         """Give the target its volume: the completed copy, or else a whole one."""
         name = self._source.name
-        if self._is_manager_old:  # COMPAT(peer 0.6)
+        # COMPAT(peer 0.6): An older manager makes no passes.
+        if self._is_manager_old:
             query = MultiDict({"name": name, "force": str(int(self._request.force))})
             labels = (await Follower().ask(self._source.use)).labels
             query.extend([("label", f"{k}={v}") for k, v in labels.items()])
@@ -71,7 +72,7 @@ class MovingVolume:
     async def _run_pass(self, request: MovePass, title: str) -> None:
         try:
             last = await self._follow(request, title)
-        except UnknownRoute:  # COMPAT(peer 0.6)
+        except UnknownRoute:
             last = MoveEvent(obstacle="the manager runs a release before 0.7")
             self._is_manager_old = True
         self._token = last.token
