@@ -57,6 +57,7 @@ class VolumeMoveHandlers:
                 ) as watch,
                 alongside(_send_progress(stream, watch)),
             ):
+                watch.step = f"copying from {source.name} to {target.name}"
                 result = await self._copy(request, source, target)
         except ClusterError as error:
             result = MoveEvent(error=str(error))

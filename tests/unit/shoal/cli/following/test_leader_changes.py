@@ -25,11 +25,11 @@ from shoal.common.engine_http import unix_client
 from shoal.model.api.routes import docker_routes as docker
 from shoal.model.api.routes import shoal_routes as api
 from tests.simulation.virtual_time import VirtualLoop, run_virtually
-from tests.unit.shoal.cli.following import slow_copies, ssh_commands, waiting_commands
+from tests.unit.shoal.cli.following import slow_copies, ssh_commands, volume_commands, waiting_commands
 from tests.unit.shoal.cli.following.scripted_manager import Fault, Lines, ScriptedManager, Seen
 from tests.unit.shoal.cli.following.waiting_commands import ANY_COMMAND, Row
 
-ROWS = [*waiting_commands.ROWS, *ssh_commands.OVER_SSH, *slow_copies.ROWS]
+ROWS = [*waiting_commands.ROWS, *volume_commands.VOLUMES, *ssh_commands.OVER_SSH, *slow_copies.ROWS]
 CLI = Path(cli.__file__).parent
 REPEATABLE = {
     *(api.APP_STOP, api.APP_START, api.NODE_SET_AVAILABILITY, api.TAKE_OVER),  # set a state
@@ -292,6 +292,6 @@ def test_volume_restore_judges_services_after_its_hook(shoal, monkeypatch) -> No
 
     monkeypatch.setattr("shoal.cli.backup.host_volume.HostVolume.run_hook", run_hook)
     monkeypatch.setattr("shoal.cli.backup.volume.judge_services", judge)
-    answers = waiting_commands._held("w1")
+    answers = volume_commands.held("w1")
     row = Row("volume restore data saved.backup --after load", api.HOLD_CREATE, answers)
     assert (shoal(row)[0], steps) == (0, ["load", "verdict"])

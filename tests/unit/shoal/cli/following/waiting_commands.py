@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.tasks.forward import _Forwarder
 from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
-from shoal.cli.backup.host_volume import wait_for_reboots
 from shoal.cli.client.api import Client
 from shoal.cli.cp.volume_files import _wait_for_removal
 from shoal.model.access.api import Invitation
@@ -38,13 +37,6 @@ from shoal.model.api.reboots import (
     RebootRow,
     RebootStatus,
 )
-from shoal.model.api.replicated_volumes import (
-    CopyState,
-    CopyStatus,
-    ReplicatedVolumeStatus,
-    VolumeChange,
-    VolumeState,
-)
 from shoal.model.api.routes import docker_routes as docker
 from shoal.model.api.routes import git_routes as git
 from shoal.model.api.routes import shoal_routes as api
@@ -59,14 +51,6 @@ from shoal.model.api.volume_backups import (
     VolumeBackup,
     VolumeBackupStatus,
 )
-from shoal.model.api.volume_moves import MoveEvent
-from shoal.model.api.volume_transfer import (
-    HoldRequest,
-    HoldStatus,
-    RestoreTarget,
-    VolumePlace,
-    VolumeUse,
-)
 from shoal.model.apps.records import Commit
 from shoal.model.cluster_backups import BackupStatus
 from shoal.model.ingress.api import IngressHost, IngressStatus
@@ -74,7 +58,6 @@ from shoal.model.ingress.certificates import CertificateState, CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
 from shoal.model.mesh import MeshTopology
 from shoal.model.releases import Format, MemberFormat, NodeRelease, UpgradeStatus
-from shoal.model.services.dockerenv import with_users
 from shoal.model.spec.cluster import NAME_LABEL
 from tests.builders import START, make_spec
 from tests.unit.shoal.cli.following.scripted_manager import Lines
@@ -289,66 +272,6 @@ BACKUPS = [
 ]
 
 
-def _places(node: str) -> tuple[list[VolumePlace], ...]:
-    waiting = VolumePlace(
-        node_id=node, hostname=node, is_claimed=True, waiting=("web",), services=("s",)
-    )
-    return *[[waiting]] * 4, [replace(waiting, waiting=())]
-
-
-def _held(node: str) -> dict[Route, object]:
-    hold = HoldStatus(id="h", stopped=False)
-    return {
-        api.VOLUME_STATUS: VolumeUse(exists=True, labels=with_users({}, {})),
-        api.VOLUME_PLACES: _places(node),
-        api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
-        api.SERVICE_VERIFY: ROLLOUT,
-        api.HOLD_CREATE: hold,
-        api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True, token="t")]),
-        api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
-        **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
-        **dict.fromkeys((api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_USE), "done"),
-    }
-
-
-COPY = CopyStatus(node="w1", hostname="w1", state=CopyState.PRIMARY)
-REPLICATED = ReplicatedVolumeStatus(name="data", state=VolumeState.OK, copies=(COPY,))
-MOVING = replace(REPLICATED, state=VolumeState.MOVING, is_busy=True)
-
-
-def _replicated(command: str, route: Route, says: str) -> Row:
-    script = {
-        route: VolumeChange(volumes=("data",), node="w1"),
-        api.REPLICATED_VOLUME_LIST: (*[[MOVING]] * 3, [REPLICATED]),
-        api.HOLD_CREATE: HoldStatus(id="", stopped=False),
-        api.VOLUME_PLACES: _places("w1"),
-    }
-    return Row(command, route, script, says)
-
-
-MOVE = _held("w1") | {docker.NODE_INSPECT: (M1, W1)}
-VOLUMES = [
-    Row("volume move data --node m1 --to w1 --keep", api.HOLD_CREATE, MOVE, "Moved data"),
-    Row("volume use data --node w1", api.HOLD_CREATE, _held("w1"), "Services now use"),
-    Row("volume backup data data.backup --stop", api.HOLD_CREATE, _held("w1")),
-    Row("volume restore data saved.backup", api.HOLD_CREATE, _held("w1"), "Restored volume"),
-    _replicated("volume replicate data", api.REPLICATED_VOLUME_CONVERT, "is replicated on w1"),
-    _replicated("volume move data --to w1", api.REPLICATED_VOLUME_MOVE, "Moved data"),
-    _replicated("volume promote data --node w1 -y", api.REPLICATED_VOLUME_PROMOTE, "now use"),
-    Row(
-        "volume move (after a reboot)",
-        None,
-        {
-            api.HOLD_CREATE: tuple(
-                HoldStatus(id="", stopped=False, waits_for=w) for w in ("w1", "w1", "")
-            )
-        },
-        steps=lambda client: wait_for_reboots(client, HoldRequest(volumes=("data",))),
-        election=200,
-    ),
-]
-
-
 def ingresses(*states: str) -> tuple[IngressStatus, ...]:
     hosts = (IngressHost(name="m1", address="192.0.2.1", state=state) for state in states)
     return tuple(IngressStatus(on=True, hosts=(host,), pinned_image="new") for host in hosts)
@@ -506,4 +429,4 @@ NODES = [
     ),
 ]
 
-ROWS = [*APPS, *BACKUPS, *VOLUMES, *INGRESS, *NODES]
+ROWS = [*APPS, *BACKUPS, *INGRESS, *NODES]
