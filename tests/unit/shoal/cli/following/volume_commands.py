@@ -1,6 +1,5 @@
 """The rows of `shoal volume`, as in `waiting_commands`."""
 
-
 from msgspec.structs import replace
 
 from shoal.cli.backup.host_volume import wait_for_reboots
