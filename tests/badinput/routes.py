@@ -283,6 +283,9 @@ _OF_AGENT = _VOLUME_ROUTES | {
     git_routes.GIT_JOB: Example(
         body={"remote": {"url": "none"}, "work": {"type": "list"}}, skip=("body",)
     ),
+    shoal_routes.MOVE_SEND: Example(given={"name": "nosuch"}, query=("name", "final")),
+    shoal_routes.MOVE_LABELS: _VOLUME,
+    shoal_routes.MOVE_SWAP: Example(given={"name": "nosuch"}, body={"Token": "a"}),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
     shoal_routes.JOB_EMPTY: Example(body={"Volume": "none"}),

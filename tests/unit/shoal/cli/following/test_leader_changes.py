@@ -40,7 +40,13 @@ REPEATABLE = {
     *(api.RECREATION_DEFINITION, api.RECREATION_RESTORE),
 }
 """Writes without a request ID that are safe to send twice."""
-TRANSFERS = {api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_MOVE_PASS, api.VOLUME_USE}
+TRANSFERS = {
+    api.VOLUME_BACKUP,
+    api.VOLUME_RESTORE,
+    api.VOLUME_USE,
+    api.HOLD_COPY,
+    api.VOLUME_MOVE_PASS,
+}
 """A node carries these out, and none is repeated: the command fails, and ends its hold."""
 
 
