@@ -25,11 +25,21 @@ from shoal.common.engine_http import unix_client
 from shoal.model.api.routes import docker_routes as docker
 from shoal.model.api.routes import shoal_routes as api
 from tests.simulation.virtual_time import VirtualLoop, run_virtually
-from tests.unit.shoal.cli.following import slow_copies, ssh_commands, volume_commands, waiting_commands
+from tests.unit.shoal.cli.following import (
+    slow_copies,
+    ssh_commands,
+    volume_commands,
+    waiting_commands,
+)
 from tests.unit.shoal.cli.following.scripted_manager import Fault, Lines, ScriptedManager, Seen
 from tests.unit.shoal.cli.following.waiting_commands import ANY_COMMAND, Row
 
-ROWS = [*waiting_commands.ROWS, *volume_commands.VOLUMES, *ssh_commands.OVER_SSH, *slow_copies.ROWS]
+ROWS = [
+    *waiting_commands.ROWS,
+    *volume_commands.VOLUMES,
+    *ssh_commands.OVER_SSH,
+    *slow_copies.ROWS,
+]
 CLI = Path(cli.__file__).parent
 REPEATABLE = {
     *(api.APP_STOP, api.APP_START, api.NODE_SET_AVAILABILITY, api.TAKE_OVER),  # set a state
