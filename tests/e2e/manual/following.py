@@ -19,7 +19,9 @@ from tests.e2e.manual.pages import (
 from tests.e2e.manual.terminal import Terminal
 from tests.polling import eventually
 
-_REMINDER = re.compile(r"^Still [a-z]+ing .*\n", re.MULTILINE)
+_REMINDER = re.compile(
+    r"^(Still [a-z]+ing .*|[A-Z].*: [\d.]+ [kMG]?B.*, [\d.]+ [kMG]?B/s.*)\n", re.MULTILINE
+)
 """What a command says after 20 seconds, so only on a slow machine."""
 
 

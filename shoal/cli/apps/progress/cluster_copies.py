@@ -53,7 +53,7 @@ class ClusterCopies:
         for title, copy in copies.items():
             if title not in self._rows:
                 name = f"for the {copy.subject}"
-                self._rows[title] = CopyRow(self._opened(), title, now - _QUIET_SECONDS, name)
+                self._rows[title] = CopyRow(self._opened(), title, now, name)
             self._rows[title].show(copy.progress, now)
 
     def _opened(self) -> Display:
