@@ -127,6 +127,7 @@ def test_all_kinds_of_files_and_attributes_arrive(move: Move, monkeypatch) -> No
     Path("program").chmod(0o6755)
     os.setxattr("program", "security.capability", CAPABILITY)
     os.setxattr("-rf", "user.note", b"\0\1")
+    os.setxattr("-rf", "security.NTACL", os.urandom(300))
     os.setxattr("-rf", "system.posix_acl_access", ACL)
     os.setxattr("shared", "system.posix_acl_default", ACL)
     Path("outside").symlink_to("/etc")
@@ -236,6 +237,43 @@ def test_link_that_replaces_a_directory_during_a_pass_is_not_followed(
     assert b"MakeDirectory" in changes
     assert b"of the host" not in changes
     move.apply(changes)
+    move.finish()
+
+
+def test_file_may_vanish_during_any_pass_but_the_final_one(move: Move, monkeypatch) -> None:
+    monkeypatch.setattr(messages, "_FRAME_BYTES", 1)
+
+    def changes(*, is_final: bool) -> bytes:
+        for name in "ab":
+            (move.volume / name).write_bytes(os.urandom(10))
+        frames = iter(range(1000))
+        return move.changes(
+            is_final=is_final,
+            meanwhile=lambda: (move.volume / "b").unlink() if next(frames) == 3 else None,
+        )
+
+    move.apply(changes(is_final=False))
+    assert [path.name for path in (move.copy / FILES).iterdir()] == ["a"]
+    with pytest.raises(PassFailed, match="/b: No such file"):
+        changes(is_final=True)
+
+
+def test_tree_that_is_deeper_than_a_path_may_be_arrives_and_is_removed(
+    move: Move, monkeypatch
+) -> None:
+    def descend(root: Path, *, creates: bool = False) -> None:
+        monkeypatch.chdir(root)
+        for _ in range(30):
+            if creates:
+                Path("d" * 200).mkdir()
+            os.chdir("d" * 200)
+
+    descend(move.volume, creates=True)
+    Path("file").write_text("deep")
+    move.advance()
+    descend(move.copy / FILES)
+    assert Path("file").read_text() == "deep"
+    shutil.rmtree(move.volume / ("d" * 200))
     move.finish()
 
 
