@@ -20,6 +20,9 @@ from agent.engine.health.prober import ProbeOutage, Trial
 from agent.engine.leftovers import Leftovers, Resource
 from agent.engine.records import Record, State
 from agent.runtime.runtime import Attachment
+from shoal.model.apps.lifecycle import origin_name
+from shoal.model.apps.versions import app_of
+from shoal.model.logs.search import TaskOwner
 from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
 
 Waiter = asyncio.Future[int]
@@ -112,6 +115,11 @@ class Container:
     @property
     def task_name(self) -> str:
         return self.record.owner and self.record.config.labels.get(TASK_NAME_LABEL, "")
+
+    @property
+    def task_owner(self) -> TaskOwner:
+        labels, created = self.record.config.labels, self.record.created_at
+        return TaskOwner(app_of(labels), origin_name(labels), int(created.timestamp()))
 
     @property
     def event_attributes(self) -> dict[str, str]:

@@ -10,18 +10,18 @@ import asyncio
 import os
 import threading
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime
 from pathlib import Path
 
 import msgspec
 import structlog
 
 from agent.disk.tree_removal import remove_path, remove_tree
-from agent.logs.archive_layout import ArchivedLog, archived_logs, hours, logs_of_hour
+from agent.logs.archive_layout import OWNER, ArchivedLog, archived_logs, hours, logs_of_hour
 from agent.logs.files import CUT, LOG, OpenLog, rotated_files
 from shoal.common.clock import Clock
+from shoal.model.logs.search import TaskOwner
 
 _log = structlog.get_logger(__name__)
 
@@ -52,18 +52,16 @@ class LogArchive:
         self._logs_of: Counter[str] | None = None
         self._oldest = 0
 
-    def may_have(self, services: Collection[str]) -> bool:
-        """Whether there may be logs of these services, or of any if none is given."""
+    def may_have(self, is_wanted: Callable[[str], bool] = bool) -> bool:
+        """Whether there may be logs of a service with a wanted name; by default of any."""
         counts = self._logs_of
-        if counts is None:
-            return True
-        return any(counts[name] for name in services) if services else self.size > 0
+        return counts is None or any(map(is_wanted, list(counts)))
 
-    def keep(self, source: Path, task: str, created: datetime) -> None:
+    def keep(self, source: Path, task: str, owner: TaskOwner) -> None:
         """Archive a container's log. A failure must not block the container's removal."""
         try:
             with self._lock:
-                self._add(source, task, int(created.timestamp()))
+                self._add(source, task, owner)
             self.trim()
         except OSError as error:
             _log.warning("failed to archive a task's log", task=task, reason=str(error))
@@ -71,7 +69,7 @@ class LogArchive:
     async def run(self) -> None:
         """Trim the archive periodically until cancelled, to notice a full disk."""
         while True:
-            if self.may_have(()):
+            if self.may_have():
                 await asyncio.to_thread(self.trim)
             await asyncio.sleep(_CHECK_SECONDS)
 
@@ -119,7 +117,7 @@ class LogArchive:
             del counts[log.service]
         self.size += sign * log.size
 
-    def _add(self, source: Path, task: str, created_at: int) -> None:
+    def _add(self, source: Path, task: str, owner: TaskOwner) -> None:
         paths = (*(path for _, path in rotated_files(source)), source / LOG, source / CUT)
         files = [path for path in paths if path.exists()]
         if not any(path.stat().st_size for path in files):
@@ -135,8 +133,10 @@ class LogArchive:
             else:
                 for path in files:
                     os.link(path, new / path.name)
+            if owner.app:
+                (new / OWNER).write_bytes(msgspec.json.encode(owner))
             now = int(self._clock.now().timestamp()) + 1
-            log = ArchivedLog(created_at, now, _size_on_disk(list(new.iterdir())), task)
+            log = ArchivedLog(owner.created_at, now, _size_on_disk(list(new.iterdir())), task)
             log.path(self.directory).parent.mkdir(exist_ok=True)
             new.rename(log.path(self.directory))
         finally:

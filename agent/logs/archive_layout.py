@@ -1,6 +1,6 @@
 """The layout of archived logs: one directory `HOUR/CREATED-KEPT-SIZE-TASK` each. Blocking.
 
-The name has everything that searches and limits need, so there is no index that a crash could
+The name has everything that limits need, so there is no index that a crash could
 damage. Finding the oldest logs lists only their hour, however many logs a crash loop has left.
 """
 
@@ -11,6 +11,10 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.model.logs.search import TaskOwner
+
+OWNER = "owner.json"
+"""The file with the `TaskOwner` of an app's task."""
 _NAME = re.compile(r"(\d+)-(\d+)-(\d+)-(.+)")
 
 
@@ -29,6 +33,15 @@ class ArchivedLog(msgspec.Struct, frozen=True, gc=False):
     def path(self, archive: Path) -> Path:
         name = f"{self.created_at}-{self.kept_at}-{self.size}-{self.task}"
         return archive / str(self.kept_at // 3600) / name
+
+    def owner(self, archive: Path) -> TaskOwner:
+        """Return whose task it was. Without a readable file, only its name selects it."""
+        try:
+            return msgspec.json.decode(
+                (self.path(archive) / OWNER).read_bytes(), type=TaskOwner
+            )
+        except (OSError, ValueError, msgspec.DecodeError):
+            return TaskOwner()
 
 
 def archived_logs(archive: Path) -> Iterator[ArchivedLog]:

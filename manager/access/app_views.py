@@ -24,6 +24,7 @@ from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
 from shoal.model.api.problems import NO_QUORUM, OF_GIT, STALLED_COPY, Problem, ProblemKind
 from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
+from shoal.model.apps.versions import AppVersion
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
 
@@ -34,6 +35,24 @@ def service_names(view: View) -> dict[str, datetime]:
     """Map the caller's services to when they got their names, which others may have had."""
     services = services_of(view, caller_apps())
     return {service.spec.name: service.created_at - _CLOCK_SKEW for service in services}
+
+
+def app_starts(view: View) -> dict[str, datetime]:
+    """Map the caller's apps that have services to when they were created.
+
+    An app outlives its first services. Either its networks or its versions may be left from an
+    earlier app of that name, so only a time that both go back to counts.
+    """
+    starts: dict[str, datetime] = {}
+    for app in caller_apps():
+        times = [service.created_at for service in services_of(view, (app,))]
+        networks = [each.created_at for each in view.networks() if owner_of(each) == app]
+        versions = [version.created_at for version in view.all_keyed(AppVersion, app)]
+        if times and networks and versions:
+            times.append(max(min(networks), min(versions)))
+        if times:
+            starts[app] = min(times) - _CLOCK_SKEW
+    return starts
 
 
 def _is_of_other_user(problem_id: str) -> bool:

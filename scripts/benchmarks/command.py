@@ -27,6 +27,7 @@ from scripts.benchmarks import (
     image,
     ingress,
     layers,
+    log_level,
     logs,
     memory,
     mesh,
@@ -82,6 +83,9 @@ def main() -> int:
     logs_parser = benchmarks.add_parser("logs")
     logs_parser.add_argument("--megabytes", type=int, default=1000)
     logs_parser.add_argument("--rounds", type=int, default=10)
+    level_parser = benchmarks.add_parser("log-level")
+    level_parser.add_argument("--lines", type=int, default=200_000)
+    level_parser.add_argument("--rounds", type=int, default=3)
     store_parser = benchmarks.add_parser("store")
     for flag, default in (("configs", 300), ("rounds", 3)):
         store_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -444,6 +448,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.replicas, arguments.tasks, arguments.pages, arguments.seconds
     ),
     "logs": lambda arguments: logs.logs(arguments.megabytes, arguments.rounds),
+    "log-level": lambda arguments: log_level.log_level(arguments.lines, arguments.rounds),
     "names": lambda arguments: names.names(
         arguments.services, arguments.askers, arguments.seconds
     ),

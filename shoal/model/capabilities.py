@@ -68,6 +68,7 @@ class Capability(Enum):
     ORDERED_RESTORES = "0.7", "a restore that keeps the order of depends_on"
     BACKUP_WAIT = "0.7", "--backup-wait"
     KEPT_NETWORKS = "0.7", "keeping a dropped network or alias for old tasks"
+    LOG_CONTEXT = "0.7", "the context of a log line"
     PREPARED_MOVES = "0.7", "a rebalance that fetches its image before it stops a task"
     MOVE_PASSES = "0.7", "copying a volume before its services stop"
 

@@ -45,7 +45,7 @@ class LogSearchHandler:
             )
             archive = self._engine.log_archive
             if not self._logs(search) and (
-                search.skips_archive or not archive.may_have(search.services)
+                search.skips_archive or not archive.may_have(search.may_include_service)
             ):
                 # Most nodes have no task of a given service: start no process until they do.
                 stream = await call.stream(CONTENT_TYPE)
@@ -104,8 +104,11 @@ def _log_of(container: Container, search: LogSearch) -> ContainerLog | None:
         return None
     task = container.task_name
     has_log = container.state.started_at and is_readable(container.record.host_config)
-    if task and has_log and search.includes_task(task):
-        return ContainerLog(task, str(container.directory), container.state.running)
+    if not (task and has_log):
+        return None
+    app = search.selecting_app(task, container.task_owner)
+    if app or search.includes_task(task):
+        return ContainerLog(task, str(container.directory), container.state.running, app)
     return None
 
 

@@ -75,7 +75,7 @@ class ContainerRemover:
         record, task = container.record, container.task_name
         if task and is_readable(record.host_config):
             await asyncio.to_thread(
-                self._logs.keep, container.directory, task, record.created_at
+                self._logs.keep, container.directory, task, container.task_owner
             )
 
     async def _delete_files(self, container: Container) -> None:

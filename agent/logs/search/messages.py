@@ -13,11 +13,16 @@ BAD_PATTERN_STATUS = 3
 
 
 class ContainerLog(msgspec.Struct, frozen=True):
-    """A task container's log; resent to a follower when the container starts or exits."""
+    """A task container's log; resent to a follower when the container starts or exits.
+
+    Attributes:
+        app: the task's app, if the search has selected the task by its owner.
+    """
 
     task: str
     directory: str
     running: bool
+    app: str = ""
 
 
 class SearchRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ search reaches its time range.
 
 import heapq
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from operator import itemgetter
 from pathlib import Path
@@ -15,22 +15,30 @@ from msgspec.structs import replace
 
 from agent.logs.archive_layout import ArchivedLog, archived_logs
 from agent.logs.files import LOG, OpenLog
-from agent.logs.lines import LineAssembler, LogLine
+from agent.logs.lines import LineAssembler
 from agent.logs.query import find_record
+from agent.logs.search.line_filter import LineFilter, TaskFilter
 from agent.logs.search.messages import ContainerLog, SearchRequest
-from agent.logs.search.task_log import Tail, begun_lines, blocks, time_before
+from agent.logs.search.task_log import (
+    Tail,
+    begun_lines,
+    blocks,
+    lines_after,
+    lines_before,
+    time_before,
+)
 from shoal.common.clock import monotonic
 from shoal.model.logs.search import (
     MAX_LIMIT,
     MAX_PAGE_CHARACTERS,
     LogEntry,
     LogPage,
+    LogSearch,
     PageWriter,
 )
 
 _FOLLOWED_BLOCKS = 64  # per log and round
 
-Select = Callable[[str, Iterable[LogLine]], list[LogEntry]]
 _Step = tuple[str, LogEntry | None]
 """A time and a matching line; no line if the step only reports the search's progress."""
 
@@ -38,11 +46,12 @@ _Step = tuple[str, LogEntry | None]
 class HostLogs:
     """The logs that one request reads; close it after use."""
 
-    def __init__(self, request: SearchRequest, select: Select) -> None:
+    def __init__(self, request: SearchRequest, rules: LineFilter) -> None:
         self._request = request
         self._search = request.search
         self._archive = Path(request.archive)
-        self._select = select
+        self._rules = rules
+        self._filters: dict[str, TaskFilter] = {}  # of the tasks in `_tails`
         self._tails: dict[str, Tail] = {}
         self._read_until: dict[str, str] = {}  # time of each exited container's last line
 
@@ -69,6 +78,7 @@ class HostLogs:
             reached = self._read_until.get(task, "")
             offset = find_record(log, log.end, lambda at: at > reached)
             self._tails[task] = Tail(log, offset, LineAssembler())
+            self._filters[task] = self._filter_at(task, container.app, log, offset)
         if task in self._tails:
             self._tails[task].ended = not container.running
 
@@ -93,8 +103,8 @@ class HostLogs:
             lines = tail.read()
             if lines is None and tail.ended:
                 self._read_until[task] = time_before(tail.log, tail.offset)
-                return entries + self._select(task, self._tails.pop(task).close())
-            entries += self._select(task, lines or ())
+                return entries + self._filters.pop(task).select(self._tails.pop(task).close())
+            entries += self._filters[task].select(lines or ())
             if lines is None or len(entries) >= MAX_LIMIT:
                 break
         return entries
@@ -109,7 +119,7 @@ class HostLogs:
             return
         present = {container.task for container in self._request.containers}
         for log in archived_logs(self._archive):
-            if log.task not in present and self._search.includes_task(log.task):
+            if log.task not in present and self._search.may_include_service(log.service):
                 yield self._archived_steps(log)
 
     def _container_steps(self, container: ContainerLog) -> Iterator[_Step]:
@@ -119,44 +129,81 @@ class HostLogs:
         size = log.end
         if container.running and self._search.follow:
             self._tails[task] = Tail(log, size, begun_lines(log, size))
-            yield from self._steps(task, self._blocks(task, log, size))
+            self._filters[task] = self._filter_at(task, container.app, log, size)
+            yield from self._steps(task, container.app, log, size)
         else:
             self._read_until[task] = time_before(log, size)
-            yield from self._whole_log_steps(task, log, size)
+            yield from self._whole_log_steps(task, container.app, log, size)
 
     def _archived_steps(self, archived: ArchivedLog) -> Iterator[_Step]:
         search, first, last = self._search, _time(archived.created_at), _time(archived.kept_at)
         if last <= search.after or (search.before and first >= search.before):
             return
+        task = archived.task
+        app = search.selecting_app(task, archived.owner(self._archive)) if search.owners else ""
+        if not (app or search.includes_task(task)):
+            return
         yield first if search.after else last, None
         if (log := _open(archived.path(self._archive))) is not None:
-            yield from self._whole_log_steps(archived.task, log, log.end)
+            yield from self._whole_log_steps(task, app, log, log.end)
 
-    def _whole_log_steps(self, task: str, log: OpenLog, size: int) -> Iterator[_Step]:
+    def _whole_log_steps(self, task: str, app: str, log: OpenLog, size: int) -> Iterator[_Step]:
         with closing(log):
-            lines = self._steps(task, self._blocks(task, log, size))
             begun = begun_lines(log, size).unfinished_lines
-            unfinished = [self._steps(task, [[line]]) for line in begun]
-            in_order = (lines, *unfinished)  # breaks ties between lines with the same time
+            last = self._filter_at(task, app, log, size).select(begun) if begun else []
+            unfinished = [[(entry.time, entry)] for entry in last]
+            # The order breaks ties between lines with the same time.
+            in_order = (self._steps(task, app, log, size), *unfinished)
             yield from self._merged(*(in_order if self._search.after else in_order[::-1]))
 
-    def _blocks(self, task: str, log: OpenLog, size: int) -> Iterator[list[LogLine]]:
-        """With `tail`, first read backwards to the time after which there are enough lines."""
+    def _steps(self, task: str, app: str, log: OpenLog, size: int) -> Iterator[_Step]:
+        """With `tail`, first read backwards until there are enough matches."""
         search, count, reached = self._search, 0, ""
-        if search.tail is not None and search.after:
-            for at, entry in self._steps(task, blocks(log, size, replace(search, after=""))):
+        if not search.after:
+            yield from self._backward_steps(task, app, log, size, search)
+            return
+        if search.tail is not None:
+            for at, entry in self._backward_steps(
+                task, app, log, size, replace(search, after="")
+            ):
                 if at <= search.after or (count >= search.tail and at != reached):
-                    return blocks(log, size, replace(search, after=max(at, search.after)))
-                if entry is not None:
+                    search = replace(search, after=max(at, search.after))
+                    break
+                if entry is not None and not entry.part:
                     count, reached = count + 1, at
-        return blocks(log, size, search)
+        yield from self._forward_steps(task, app, log, size, search)
 
-    def _steps(self, task: str, read: Iterable[list[LogLine]]) -> Iterator[_Step]:
-        for lines in filter(None, read):
-            entries, reached = self._select(task, lines), lines[-1].time
-            lines.clear()  # hundreds of logs may wait here for their turn
-            yield from ((entry.time, entry) for entry in entries)
-            yield reached, None
+    def _forward_steps(
+        self, task: str, app: str, log: OpenLog, size: int, search: LogSearch
+    ) -> Iterator[_Step]:
+        selector = None
+        for start, _, lines in blocks(log, size, search):
+            selector = selector or self._filter_at(task, app, log, start)
+            if lines:
+                entries, reached = selector.select(lines), lines[-1].time
+                lines.clear()  # hundreds of logs may wait here for their turn
+                yield from ((entry.time, entry) for entry in entries)
+                yield selector.held_since or reached, None
+
+    def _backward_steps(
+        self, task: str, app: str, log: OpenLog, size: int, search: LogSearch
+    ) -> Iterator[_Step]:
+        for start, end, lines in blocks(log, size, search):
+            if lines:
+                entries = self._filter_at(task, app, log, start).select_before(
+                    lines, lines_after(log, end, size, search.lines_before)
+                )
+                reached = lines[0].time
+                lines.clear()
+                yield from ((entry.time, entry) for entry in reversed(entries))
+                yield reached, None
+
+    def _filter_at(self, task: str, app: str, log: OpenLog, offset: int) -> TaskFilter:
+        """Return a filter for the lines from an offset on, which may be inside a trace."""
+        selector = TaskFilter(self._rules, task, app)
+        if self._rules.needs_neighbors:
+            selector.skip(lines_before(log, offset, self._rules.is_enough))
+        return selector
 
     def _open(self, container: ContainerLog) -> OpenLog | None:
         """Open a container's log, from the archive if it was just removed."""

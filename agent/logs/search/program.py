@@ -15,7 +15,6 @@ from itertools import islice
 
 import msgspec
 
-from agent.logs.lines import LogLine
 from agent.logs.search.line_filter import LineFilter
 from agent.logs.search.messages import (
     BAD_PATTERN_STATUS,
@@ -24,7 +23,7 @@ from agent.logs.search.messages import (
     SearchRequest,
 )
 from agent.logs.search.pages import HostLogs
-from shoal.model.logs.search import LogEntry, LogPage
+from shoal.model.logs.search import LogPage
 
 _PAGE_SECONDS = 2.0
 _FOLLOW_SECONDS = 0.25  # new lines are batched, so a busy log puts little load on managers
@@ -39,11 +38,7 @@ def main() -> None:
     request = msgspec.json.decode(next(filter(None, messages)), type=SearchRequest)
     search, line_filter = request.search, _compile(request)
 
-    def select_in_time(task: str, lines: Iterable[LogLine]) -> list[LogEntry]:
-        with _deadline():
-            return line_filter.select(task, lines)
-
-    with closing(HostLogs(request, select_in_time)) as logs:
+    with closing(HostLogs(request, line_filter)) as logs:
         is_whole = search.whole or (search.follow and search.after)
         _write(islice(logs.pages(_PAGE_SECONDS), None if is_whole else 1))
         for message in messages if search.follow else ():
@@ -74,7 +69,7 @@ def _deadline() -> Iterator[None]:
 def _compile(request: SearchRequest) -> LineFilter:
     try:
         with _deadline():
-            return LineFilter(request.search, request.host)
+            return LineFilter(request.search, request.host, _deadline)
     except (re.error, OverflowError, RecursionError, ValueError) as error:
         sys.stderr.write(str(error))
         sys.exit(BAD_PATTERN_STATUS)

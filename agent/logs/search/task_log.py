@@ -1,6 +1,7 @@
 """Reads one log in blocks of lines: forwards, backwards, or as it grows. Blocking."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
 
 from agent.logs.files import OpenLog
 from agent.logs.lines import RECORD, STDERR, STDOUT, LineAssembler, LogLine, utc
@@ -10,26 +11,61 @@ from shoal.model.logs.search import LogSearch
 # Small at first, because a page needs only a few lines of each of many logs.
 _FIRST_BLOCK, _MAX_BLOCK = 16 << 10, 512 << 10
 _FOLLOWED_BLOCK = 64 << 10
+_MAX_MARGIN = 1 << 20
 MAX_LAG_BYTES = 16 << 20
 
 
-def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]]:
-    """Yield the lines that end in the first `size` bytes, in search order."""
+class Block(NamedTuple):
+    """The lines that end between two offsets, oldest first."""
+
+    start: int
+    end: int
+    lines: list[LogLine]
+
+
+def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[Block]:
+    """Yield the blocks of the first `size` bytes, in search order."""
     end = find_record(log, size, lambda time: time >= search.before) if search.before else size
     length = _FIRST_BLOCK
     if search.after:
         start = find_record(log, end, lambda time: time > search.after)
         assembler = begun_lines(log, start)
         while start < end:
-            yield _read(log, assembler, start, min(start + length, end))
+            stop = min(start + length, end)
+            yield Block(start, stop, _read(log, assembler, start, stop))
             start, length = start + length, min(2 * length, _MAX_BLOCK)
         return
     while end > 0:
         start, back = end, length
         while start >= end:  # a power cut may have left a stretch without records
             start, back = next_record(log, end - back, end)[0] if end > back else 0, 2 * back
-        yield _read(log, begun_lines(log, start), start, end)[::-1]
+        yield Block(start, end, _read(log, begun_lines(log, start), start, end))
         end, length = start, min(2 * length, _MAX_BLOCK)
+
+
+def lines_before(
+    log: OpenLog, offset: int, is_enough: Callable[[Sequence[LogLine]], bool]
+) -> list[LogLine]:
+    """Return enough of the lines before an offset, or about the last MiB of them."""
+    length = _FIRST_BLOCK
+    while True:
+        start = next_record(log, offset - length, offset)[0] if offset > length else 0
+        lines = _read(log, begun_lines(log, start), start, offset)
+        if not start or length >= _MAX_MARGIN or is_enough(lines):
+            return lines
+        length *= 4
+
+
+def lines_after(log: OpenLog, offset: int, size: int, count: int) -> list[LogLine]:
+    """Return up to `count` lines after an offset, from about the next MiB."""
+    if not count:
+        return []
+    lines: list[LogLine] = []
+    assembler, end = begun_lines(log, offset), min(size, offset + _MAX_MARGIN)
+    while offset < end and len(lines) < count:
+        lines += _read(log, assembler, offset, min(offset + _FIRST_BLOCK, end))
+        offset += _FIRST_BLOCK
+    return lines[:count]
 
 
 def begun_lines(log: OpenLog, offset: int) -> LineAssembler:

@@ -19,11 +19,13 @@ from manager.api.observability.selection import (
     nodes_to_ask,
     removed_app_prefixes,
     selected_node,
+    selected_owners,
     selected_services,
 )
 from manager.operations.lookup import find_task
+from manager.state.capabilities import has_capability
 from manager.state.view import View
-from shoal.common.aio.concurrent import first_error
+from shoal.common.aio.concurrent import alongside, first_error
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps
 from shoal.common.engine_http.timestamps import (
@@ -33,12 +35,15 @@ from shoal.common.engine_http.timestamps import (
 )
 from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
-from shoal.model.errors import ClusterError, ErrorCode, InvalidArgument, NotFound
+from shoal.model.apps.lifecycle import origin_name
+from shoal.model.capabilities import Capability
+from shoal.model.errors import ClusterError, ErrorCode, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.logs.search import (
     CONTENT_TYPE,
     DEFAULT_LIMIT,
     LEVELS,
+    MAX_CONTEXT,
     MAX_LIMIT,
     MAX_PATTERN_LENGTH,
     LogEntry,
@@ -47,6 +52,7 @@ from shoal.model.logs.search import (
     merge_pages,
 )
 from shoal.model.objects import Node
+from shoal.model.states import NodeState
 
 _RETRY_SECONDS = 2.0
 _MAX_TAIL = 10**9
@@ -102,7 +108,7 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
     view = backend.operations.memory
     prefixes = removed_app_prefixes(view, call)
     return LogSearch(
-        services=frozenset() if prefixes else selected_services(view, call),
+        services=frozenset() if prefixes else selected_services(view, call, checks_owners=True),
         prefixes=prefixes,
         task=task,
         pattern=pattern,
@@ -117,7 +123,16 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         whole=whole,
         tail=None if tail < 0 else tail,
         skips_archive=not call.flag("archived", default=True),
+        owners=None if prefixes else selected_owners(view, call),
+        lines_before=_context_lines(call, "linesbefore"),
+        lines_after=_context_lines(call, "linesafter"),
     )
+
+
+def _context_lines(call: Call, name: str) -> int:
+    if not 0 <= (count := call.number(name, 0)) <= MAX_CONTEXT:
+        raise InvalidArgument(f"{name}: {count} is not between 0 and {MAX_CONTEXT}", field=name)
+    return count
 
 
 class _ClusterSearch:
@@ -154,7 +169,12 @@ class _ClusterSearch:
             return True
         tasks = self._memory.tasks_of_node(node.id)
         services = filter(None, (self._memory.service(task.service_id) for task in tasks))
-        return any(service.spec.name in search.services for service in services)
+        return any(
+            not search.services.isdisjoint(
+                (service.spec.name, origin_name(service.spec.labels))
+            )
+            for service in services
+        )
 
     async def serve(self, call: Call) -> web.StreamResponse:
         async with asyncio.TaskGroup() as group:
@@ -196,7 +216,8 @@ class _ClusterSearch:
             failure = ClusterError("its response was cut off")
             reached = self._reached.get(node.id)
             try:
-                await self._read_once(node.id)
+                async with alongside(self._fail_when_down(node.id)):
+                    await self._read_once(node.id)
                 if node.id in self._awaited and self._reached.get(node.id) != reached:
                     # COMPAT(peer 0.3): An agent before 0.4 sends one page of the whole.
                     continue
@@ -222,6 +243,14 @@ class _ClusterSearch:
                 return
             await asyncio.sleep(_RETRY_SECONDS)
 
+    async def _fail_when_down(self, node: NodeID) -> None:
+        """A frozen node keeps its connection open, and would hold up all others."""
+        with self._memory.woken_by(Node) as changed:
+            while (known := self._memory.node(node)) and known.state is not NodeState.DOWN:
+                await changed.wait()
+                changed.clear()
+        raise Unavailable("the node is down")
+
     async def _read_once(self, node: NodeID) -> None:
         search, reached = self._search, self._reached
         if node not in self._awaited or node in reached:
@@ -234,16 +263,31 @@ class _ClusterSearch:
         async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
             async for whole in pages:
                 page, last = self._visible(whole), whole.lines[-1].time if whole.lines else ""
-                reached[node] = max(reached.get(node, ""), last, page.next)
+                page = self._with_context_warning(node, page)
                 if node in self._awaited:
                     await self._add_first(node, page)
-                    continue
-                self._skipped = page.warnings or self._skipped
-                if self._broken.pop(node, "") or page.lines or page.warnings:
-                    await self._lines.put(page.lines)
+                else:
+                    self._skipped = page.warnings or self._skipped
+                    if self._broken.pop(node, "") or page.lines or page.warnings:
+                        await self._lines.put(page.lines)
+                # Only now: a page that still waited for its turn is lost when the node fails.
+                reached[node] = max(reached.get(node, ""), last, page.next)
+
+    def _with_context_warning(self, node: NodeID, page: LogPage) -> LogPage:
+        # COMPAT(peer 0.6): An agent before 0.7 sends only the matching lines.
+        known = self._memory.node(node) if self._search.has_context and page.lines else None
+        if known is None or has_capability(self._memory, known, Capability.LOG_CONTEXT):
+            return page
+        missing = MissingAnswer(
+            "Context lines", known.name, "it runs an earlier version of Shoal"
+        )
+        return msgspec.structs.replace(page, warnings=(*page.warnings, str(missing)))
 
     def _visible(self, page: LogPage) -> LogPage:
-        """Nodes keep logs by name: drop those of another app's earlier service of that name."""
+        """Drop the lines of another app's earlier service of a selected name.
+
+        A line with an app is the caller's: its node has checked the task's owner.
+        """
         if self._search.prefixes:
             return msgspec.structs.replace(
                 page, lines=tuple(filter(self._is_of_removed_app, page.lines))
@@ -252,7 +296,10 @@ class _ClusterSearch:
             return page
         since = self._since
         lines = (
-            one for one in page.lines if one.time >= since.get(one.task.partition(".")[0], "~")
+            line
+            for line in page.lines
+            if line.app in caller_apps()
+            or line.time >= since.get(line.task.partition(".")[0], "~")
         )
         return msgspec.structs.replace(page, lines=tuple(lines))
 

@@ -1,5 +1,6 @@
 """Resolves the `service`, `app` and `node` parameters of log and chart requests."""
 
+from manager.access.app_views import app_starts
 from manager.access.ownership import owner_of, services_of
 from manager.operations.lookup import find_node
 from manager.state.view import View
@@ -10,24 +11,45 @@ from shoal.model.apps.names import service_prefixes
 from shoal.model.canary.records import Canary
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID, ServiceID
+from shoal.model.logs.search import OwnerSelection
 from shoal.model.objects import Node
 
 
-def selected_services(view: View, call: Call) -> frozenset[str]:
-    """Return the selected service names (empty: all), which may be of removed services."""
+def selected_services(view: View, call: Call, *, checks_owners: bool = False) -> frozenset[str]:
+    """Return the selected service names (empty: all), which may be of removed services.
+
+    A name does not prove ownership. So a user who is limited to apps can select a removed
+    service only if the handler `checks_owners` of what it finds.
+    """
     if caller_apps():
-        return _selected_in_apps(view, call)
+        return _selected_in_apps(view, call, allows_removed=checks_owners)
     names = {
         service.spec.name
         if (service := view.service(ServiceID(text)) or view.service_named(text))
         else text
         for text in filter(None, call.texts("service"))
     }
-    if app := call.text("app"):
+    for app in _selected_apps(call):
         if not (services := view.services_of_app(app)):
             raise NotFound(f"app {app} has no services")
         names.update(service.spec.name for service in services)
     return _with_candidates(view, names)
+
+
+def selected_owners(view: View, call: Call) -> OwnerSelection:
+    """Return whose tasks are selected besides those of `selected_services`."""
+    apps = _selected_apps(call)
+    if not caller_apps():
+        return OwnerSelection(apps=frozenset(apps))
+    starts = {app: int(start.timestamp()) for app, start in app_starts(view).items()}
+    is_narrowed = apps or any(call.texts("service"))
+    return OwnerSelection(
+        apps=frozenset(apps if is_narrowed else starts), readable_since=starts
+    )
+
+
+def _selected_apps(call: Call) -> list[str]:
+    return list(filter(None, call.texts("app")))
 
 
 def removed_app_prefixes(view: View, call: Call) -> tuple[str, ...]:
@@ -36,24 +58,27 @@ def removed_app_prefixes(view: View, call: Call) -> tuple[str, ...]:
     Names do not prove ownership, so users who are limited to apps get none.
     """
     app = call.text("app")
-    is_selected = app and call.flag("ended") and not any(call.texts("service"))
+    is_selected = (
+        len(_selected_apps(call)) == 1 and call.flag("ended") and not any(call.texts("service"))
+    )
     if not is_selected or caller_apps() or view.services_of_app(app):
         return ()
     return service_prefixes(app)
 
 
-def _selected_in_apps(view: View, call: Call) -> frozenset[str]:
-    """Select among the current services of a user who is limited to apps; by default all."""
-    own, app = services_of(view, caller_apps()), call.text("app")
+def _selected_in_apps(view: View, call: Call, *, allows_removed: bool) -> frozenset[str]:
+    """Select among the services of a user who is limited to apps; by default all."""
+    own = services_of(view, caller_apps())
     known = {
         key: service.spec.name for service in own for key in (service.id, service.spec.name)
     }
+    prefixes = tuple(prefix for app in caller_apps() for prefix in service_prefixes(app))
     names = set()
     for text in filter(None, call.texts("service")):
-        if text not in known:
+        if text not in known and not (allows_removed and text.startswith(prefixes)):
             raise NotFound(f"service {text} not found")
-        names.add(known[text])
-    if app or not names:
+        names.add(known.get(text, text))
+    for app in _selected_apps(call) or ([] if names else [""]):
         if not (services := [service for service in own if app in ("", owner_of(service))]):
             raise NotFound(f"app {app or caller_apps()[0]} has no services")
         names.update(service.spec.name for service in services)

@@ -2,11 +2,13 @@
 
 import argparse
 import sys
-from datetime import datetime
+from datetime import UTC
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
+from shoal.cli.times import bound_for_query, parse_bound
+from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.access.audit import KEPT_ENTRIES, Entries, Entry, Selection
 from shoal.model.api.routes.shoal_routes import AUDIT_LOG, HOST_AUDIT_LOG, TIMELINE
@@ -17,8 +19,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     add = parser.add_argument
     add("words", nargs="*", metavar="WORD", help="only entries that have all of these words")
-    add("--since", metavar="TIME", type=_with_zone, help="such as 2h or 2026-03-01T12:00")
-    add("--until", metavar="TIME", type=_with_zone, help="only entries before this time")
+    add("--since", metavar="TIME", help="such as 2h, 14:30 or 'yesterday 18:00'")
+    add("--until", metavar="TIME", help="only entries before this time")
     add("--caller", metavar="NAME", help="only actions by this user or container")
     add("--kind", metavar="KINDS", help="only these kinds of object, such as service,secret")
     add(
@@ -36,15 +38,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
+    arguments.since = _bound(arguments.since, "--since")
+    arguments.until = _bound(arguments.until, "--until")
     return run_with_client(arguments, _audit, needs_manager=arguments.timeline)
 
 
-def _with_zone(text: str) -> str:
-    """Add the local time zone to a timestamp that has none."""
-    try:
-        return datetime.fromisoformat(text).astimezone().isoformat() if "-" in text else text
-    except (ValueError, OverflowError):
-        return text  # the server reports the invalid value
+def _bound(text: str | None, flag: str) -> str | None:
+    if text is None or text in ("", "0"):
+        return None
+    # COMPAT(input 0.6): A date without dashes, such as 20260301T1200, is in UTC.
+    date_zone = None if "-" in text else UTC
+    return bound_for_query(text, parse_bound(text, flag, SystemClock().now(), date_zone))
 
 
 async def _audit(client: Client, arguments: argparse.Namespace) -> int:

@@ -16,13 +16,13 @@ from shoal.cli.backup.app_backups import (
 from shoal.cli.backup.definition_restore import restore_with_definition
 from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
-from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.volume_status import needing_volume_backups
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
+from shoal.cli.times import parse_time
 from shoal.common.clock import SystemClock
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.routes.shoal_routes import (

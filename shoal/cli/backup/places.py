@@ -11,8 +11,8 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from shoal.cli.backup.files import access_to
-from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.confirmation import ask, has_terminal
+from shoal.cli.times import parse_time
 from shoal.common.backup import s3
 from shoal.common.backup.file_names import PREFIX, parse_name
 from shoal.common.backup.storage import open_storage

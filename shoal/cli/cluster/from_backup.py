@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from shoal.cli.backup import files, places
 from shoal.cli.backup.passphrases import OLD_PASSPHRASE, choose_passphrases
-from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.cli.cluster.installation.checks import Objection
+from shoal.cli.times import parse_time
 from shoal.common.backup import s3
 from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.storage import open_storage

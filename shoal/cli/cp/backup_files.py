@@ -9,11 +9,11 @@ import msgspec
 
 from shoal.cli.apps.app_selection import app_flag, selected_app
 from shoal.cli.apps.progress.display import say
-from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import reminding
 from shoal.cli.cp.receiving import destination_of, receive
+from shoal.cli.times import parse_time
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter

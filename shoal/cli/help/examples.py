@@ -26,6 +26,8 @@ shoal status --app shop --json
 shoal ps
 shoal ps shop
 shoal logs shop/web --follow
+shoal logs web db --since 'yesterday 18:00' --level error
+shoal logs web --grep timeout -C 3
 shoal exec shop/web sh
 shoal exec -u postgres shop/db psql
 shoal run web python manage.py migrate

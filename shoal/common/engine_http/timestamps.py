@@ -2,7 +2,7 @@
 
 import contextlib
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_long_duration
@@ -31,13 +31,15 @@ _FIRST = to_nanoseconds(datetime.min.replace(tzinfo=UTC))
 _LAST = to_nanoseconds(datetime.max.replace(tzinfo=UTC))
 
 
-def parse_nanoseconds(text: str, name: str, now: datetime) -> int:
+def parse_nanoseconds(text: str, name: str, now: datetime, zone: tzinfo | None = UTC) -> int:
     """Parse a time from year 1 to 9999 and return nanoseconds since 1970.
+
+    A time without a zone is in `zone`; None is the local one.
 
     >>> parse_nanoseconds("1.5", "since", datetime.now(UTC))
     1500000000
     """
-    nanos = _nanoseconds(text, now)
+    nanos = _nanoseconds(text, now, zone)
     if nanos is None or not _FIRST <= nanos <= _LAST:
         raise InvalidArgument(
             f"invalid value for '{name}': {text!r} is not a valid time (use a Unix"
@@ -47,17 +49,19 @@ def parse_nanoseconds(text: str, name: str, now: datetime) -> int:
     return nanos
 
 
-def _nanoseconds(text: str, now: datetime) -> int | None:
+def _nanoseconds(text: str, now: datetime, zone: tzinfo | None) -> int | None:
     plain = _UNIX_SECONDS.fullmatch(text)
     if plain is not None:
         nanos = int(plain[2]) * 1_000_000_000 + int((plain[3] or "0").ljust(9, "0"))
         return -nanos if plain[1] else nanos
     with contextlib.suppress(ValueError):
         return to_nanoseconds(now) - parse_long_duration(text)
-    with contextlib.suppress(ValueError):
+    with contextlib.suppress(ValueError, OverflowError):
         at = datetime.fromisoformat(text)
         rest = int(found[1].ljust(3, "0")) if (found := _BELOW_MICROSECONDS.search(text)) else 0
-        return to_nanoseconds(at if at.tzinfo is not None else at.replace(tzinfo=UTC)) + rest
+        if at.tzinfo is None:
+            at = at.replace(tzinfo=zone) if zone else at.astimezone()
+        return to_nanoseconds(at) + rest
     return None
 
 

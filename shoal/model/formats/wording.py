@@ -44,6 +44,11 @@ def did_you_mean(
     words = {name.lower(): name for name in known}
     typed = word[:80].lower()
     candidates = difflib.get_close_matches(typed, words, cutoff=0.7)
+    # Two swapped letters change too much of a short word for difflib.
+    swaps = (
+        typed[:at] + typed[at + 1] + typed[at] + typed[at + 2 :] for at in range(len(typed) - 1)
+    )
+    candidates += (swap for swap in swaps if swap in words)
     close = [name for name in candidates if not (unless and unless(typed, name))]
     return f"did you mean {prefix}{words[close[0]]}?" if close else ""
 

@@ -4,20 +4,55 @@ Times are UTC with nine decimals, so they compare as strings. A page never ends 
 with the same timestamp, so a timestamp is enough to request the next page.
 """
 
+from collections.abc import Mapping
 from typing import Annotated, Literal, get_args
 
 import msgspec
 
+from shoal.model.apps.names import service_prefixes
 from shoal.model.formats.json_names import docker_name
 
 CONTENT_TYPE = "application/x-ndjson"
 DEFAULT_LIMIT, MAX_LIMIT = 200, 2000
 MAX_PATTERN_LENGTH = 1000
 MAX_PAGE_CHARACTERS = 256 << 10
+MAX_CONTEXT = 1000
+_UNCUT_NAME = 40
+"""The name of a canary or a one-off task starts with at least this much of its service's."""
 
 Level = Literal["", "trace", "debug", "info", "warn", "error", "fatal"]
 LEVELS: tuple[Level, ...] = get_args(Level)
 """In order of increasing severity; lines without a level come first."""
+
+
+Part = Literal["", "trace", "context"]
+"""Why a line is in a result: it matches, continues a matching line, or is near one."""
+
+
+class TaskOwner(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Whose task wrote a log, from the labels of its container; empty if unknown.
+
+    Attributes:
+        origin: for a canary or a one-off task, the name of the service that it copies.
+        created_at: the Unix time at which the container was created.
+    """
+
+    app: str = ""
+    origin: str = ""
+    created_at: int = 0
+
+
+class OwnerSelection(msgspec.Struct, frozen=True, kw_only=True):
+    """Selects tasks by their `TaskOwner`, also those of services that come or go.
+
+    Attributes:
+        apps: all tasks of these apps.
+        readable_since: for a reader who is limited to apps, the Unix time at which each of
+            them was created. Earlier tasks belong to an earlier app of that name.
+    """
+
+    apps: frozenset[str] = frozenset()
+    readable_since: Mapping[str, int] | None = None
 
 
 class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -35,6 +70,9 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         whole: send all pages after `after`, each line with its exact bytes.
         tail: earlier lines than this many of each task may be left out.
         skips_archive: leave out the tasks whose containers were removed.
+        owners: also select these tasks, and the canaries and one-off tasks of `services`.
+        lines_before: how many lines of its task to add before each matching line.
+        lines_after: how many to add after it.
     """
 
     services: frozenset[str] = frozenset()
@@ -54,6 +92,40 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     whole: bool = False
     tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
     skips_archive: bool = False
+    # COMPAT(peer 0.6): Agents before 0.7 ignore this and the next two.
+    owners: OwnerSelection | None = None
+    lines_before: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
+    lines_after: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
+
+    @property
+    def has_context(self) -> bool:
+        return bool(self.lines_before or self.lines_after)
+
+    def may_include_service(self, service: str) -> bool:
+        """Whether a service's name allows that its tasks are selected."""
+        if not self.services or service in self.services:
+            return True
+        if self.owners is None:
+            return False
+        of_apps = (prefix for app in self.owners.apps for prefix in service_prefixes(app))
+        return service.startswith((*of_apps, *(name[:_UNCUT_NAME] for name in self.services)))
+
+    def selecting_app(self, name: str, owner: TaskOwner) -> str:
+        """Return a task's app if `owners` selects the task, and otherwise an empty string."""
+        service, task = name.partition(".")[0], name.rpartition(".")[2]
+        origin, prefixes = owner.origin or service, service_prefixes(owner.app)
+        if self.owners is None or self.task not in ("", task):
+            return ""
+        # Anyone can label a container, but only with its name can it pose as another app's.
+        if not (service.startswith(prefixes) and origin.startswith(prefixes)):
+            return ""
+        since = self.owners.readable_since
+        if since is not None and (
+            owner.app not in since or owner.created_at < since[owner.app]
+        ):
+            return ""
+        is_named = not self.services.isdisjoint((service, origin))
+        return owner.app if is_named or owner.app in self.owners.apps else ""
 
     def includes_task(self, name: str) -> bool:
         service, task = name.partition(".")[0], name.rpartition(".")[2]
@@ -73,6 +145,8 @@ class LogEntry(
     Attributes:
         data: with `whole`, its bytes, unless those are `text` and a line break.
         offset: with `whole`, how many bytes of a very long line were in earlier entries.
+        app: its task's app, if the search has selected the task by its owner.
+        follows_gap: with context, the task's previous line is not in the result.
     """
 
     time: str
@@ -83,6 +157,9 @@ class LogEntry(
     text: str
     data: bytes = b""
     offset: int = 0
+    app: str = ""
+    part: Part = ""
+    follows_gap: bool = False
 
 
 class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):

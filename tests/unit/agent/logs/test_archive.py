@@ -7,6 +7,7 @@ from pathlib import Path
 from agent.logs.archive import Limits, LogArchive
 from agent.logs.archive_layout import archived_logs
 from agent.logs.query import LogQuery
+from shoal.model.logs.search import TaskOwner
 from tests.unit.agent.logs.writing import BEGINNING, out, read, write
 from tests.unit.shoal.common.trusted import FixedClock
 
@@ -26,7 +27,9 @@ class Host:
         container.mkdir()
         write(container / "log.1", [out(n, f"line {n}") for n in range(lines)])
         write(container / "log", [])
-        self.archive.keep(container, f"{service}.1.id", BEGINNING)
+        self.archive.keep(
+            container, f"{service}.1.id", TaskOwner(created_at=int(BEGINNING.timestamp()))
+        )
         shutil.rmtree(container)
         self.clock.time += timedelta(minutes=40)
 
@@ -43,7 +46,7 @@ def test_logs_are_kept_seven_days(tmp_path: Path) -> None:
     for minutes, kept in ((0, ["a", "b"]), (1, ["b"]), (41, [])):
         host.clock.time = BEGINNING + timedelta(days=7, minutes=minutes)
         assert host.services() == kept
-        assert host.archive.may_have(["a"]) == ("a" in kept)
+        assert host.archive.may_have(lambda name: name == "a") == ("a" in kept)
     assert not list(host.archive.directory.iterdir())
 
 

@@ -14,11 +14,11 @@ from agent.logs.archive import Limits, LogArchive
 from agent.logs.lines import STDERR, STDOUT, LogLine
 from agent.logs.query import LogQuery
 from agent.logs.search.levels import level_of
-from agent.logs.search.line_filter import MAX_TEXT_LENGTH, LineFilter
+from agent.logs.search.line_filter import MAX_TEXT_LENGTH, LineFilter, TaskFilter
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.pages import HostLogs
 from agent.logs.search.task_log import MAX_LAG_BYTES
-from shoal.model.logs.search import LogPage, LogSearch, merge_pages
+from shoal.model.logs.search import LogPage, LogSearch, TaskOwner, merge_pages
 from tests.unit.agent.logs.writing import BEGINNING, Record, out, part, plainly, write
 from tests.unit.shoal.common.trusted import FixedClock
 
@@ -36,15 +36,16 @@ class Host:
         write(self.path / task / file, records)
         return self.containers.setdefault(task, ContainerLog(task, str(self.path / task), True))
 
-    def remove(self, task: str) -> None:
-        self.archive.keep(self.path / task, task, BEGINNING)
+    def remove(self, task: str, app: str = "", origin: str = "") -> None:
+        owner = TaskOwner(app, origin, int(BEGINNING.timestamp()))
+        self.archive.keep(self.path / task, task, owner)
         shutil.rmtree(self.path / task)
         del self.containers[task]
 
     def open(self, search: LogSearch) -> "closing[HostLogs]":
         containers, archive = tuple(self.containers.values()), str(self.archive.directory)
         request = SearchRequest(search=search, host="h", archive=archive, containers=containers)
-        return closing(HostLogs(request, LineFilter(search, "h").select))
+        return closing(HostLogs(request, LineFilter(search, "h")))
 
     def page(self, search: LogSearch, seconds: float) -> LogPage:
         with self.open(search) as logs:
@@ -155,6 +156,8 @@ def test_lagging_follower_skips_lines_with_a_warning(tmp_path: Path) -> None:
         ("npm ERR! code ENOENT", "error"),
         ("Traceback (most recent call last):", "error"),
         ("java.io.IOException: closed", "error"),
+        ("INFO:root:KeyError: ignored", "info"),
+        ("Net::ReadError (closed):", "error"),
         ("panic: nil map", "fatal"),
         ("10:00:00 INF drained, failed=0, ERROR count 0", "info"),
         ("INFO set level=debug", "info"),
@@ -183,14 +186,14 @@ def test_search_without_a_stated_syntax_also_matches_as_text(
     texts = ["payment declined (card_expired)", "[order 7] paid"]
     lines = [LogLine(out(1, "").data[:35], STDOUT, text.encode()) for text in texts]
     search = LogSearch(pattern=pattern, ignore_case=True, also_as_text=True)
-    selected = LineFilter(search, "h").select("t", lines)
+    selected = TaskFilter(LineFilter(search, "h"), "t").select(lines)
     assert [texts.index(entry.text) for entry in selected] == found
 
 
 def test_lines_are_matched_after_decoding_and_stripping_colors() -> None:
     def select(search: LogSearch, *data: bytes) -> list[str]:
         lines = [LogLine(out(1, "").data[:35], STDOUT, raw) for raw in data]
-        return [entry.text for entry in LineFilter(search, "h").select("t", lines)]
+        return [entry.text for entry in TaskFilter(LineFilter(search, "h"), "t").select(lines)]
 
     shown = select(
         LogSearch(pattern="^äh.$", ignore_case=True), b"\x1b[31m\xc3\x84H\xff\x1b[0m\r\n"

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from manager.monitoring.alerts.rules import Tracker
-from shoal.cli.backup.restore_time import parse_time
+from shoal.cli.times import parse_time
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.errors import FailedPrecondition, NotFound

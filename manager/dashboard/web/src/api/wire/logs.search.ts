@@ -15,4 +15,7 @@ export interface LogEntry {
   Text: string;
   Data?: string;
   Offset?: number;
+  App?: string;
+  Part?: "" | "context" | "trace";
+  FollowsGap?: boolean;
 }

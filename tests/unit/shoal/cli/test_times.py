@@ -1,4 +1,4 @@
-"""`shoal app restore --at` reads the times that people type."""
+"""`--at`, `--since` and `--until` read the times that people type."""
 
 import time
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from shoal.cli.backup.restore_time import parse_time
+from shoal.cli.times import bound_for_query, parse_bound, parse_time
 from shoal.model.errors import InvalidArgument
 
 NOW = datetime(2026, 3, 30, 10, 0, tzinfo=UTC)
@@ -36,6 +36,7 @@ def _in_berlin() -> Iterator[None]:
         (" Yesterday  6:30 PM\r\n", "03-29 16:30:59"),
         ("11:00", "03-30 09:00:59"),
         ("13:00", "03-29 11:00:59"),
+        ("1774862107", "03-30 09:15:07"),
         ("today", "03-30 10:00:00"),
         ("now", "03-30 10:00:00"),
         ("1h30m", "03-30 08:30:00"),
@@ -66,3 +67,26 @@ def test_time_means_the_end_of_what_is_written(text: str, utc: str) -> None:
 def test_invalid_time_is_refused_with_its_cause(text: str, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         parse_time(text, NOW)
+
+
+@pytest.mark.parametrize(
+    ("text", "date_zone", "sent"),
+    [
+        ("yesterday 18:00", UTC, "2026-03-29T16:00:00.000000000Z"),
+        ("00:01", UTC, "2026-03-29T22:01:00.000000000Z"),
+        ("3 Days ago", UTC, "259200000000us"),
+        ("10m", UTC, "600000000us"),
+        ("1.5", UTC, "1970-01-01T00:00:01.500000000Z"),
+        ("2026-03-30T09:15:07.123456789", UTC, "2026-03-30T09:15:07.123456789Z"),
+        ("2026-3-30 9:15", UTC, "2026-03-30T09:15:00.000000000Z"),
+        ("2026-03-30 09:15", None, "2026-03-30T07:15:00.000000000Z"),
+        ("2027-01-01 Europe/Berlin", UTC, "2026-12-31T23:00:00.000000000Z"),
+    ],
+)
+def test_bound_means_the_start_of_what_is_written(text: str, date_zone, sent: str) -> None:
+    assert bound_for_query(text, parse_bound(text, "--since", NOW, date_zone)) == sent
+
+
+def test_invalid_bound_is_refused_with_its_flag() -> None:
+    with pytest.raises(InvalidArgument, match="--until: 'soon' is not a time"):
+        parse_bound("soon", "--until", NOW)

@@ -1,0 +1,122 @@
+"""Finds what the names given to `shoal logs` stand for, also if it was removed."""
+
+import argparse
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.apps.app_selection import current_app, list_apps
+from shoal.cli.apps.targets import Replica, Target, find_target, list_replicas, qualified_name
+from shoal.cli.apps.tasks.log_reader import search_logs
+from shoal.cli.client.api import Client
+from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.apps.names import service_name
+from shoal.model.errors import NotFound, PermissionDenied
+from shoal.model.formats.wording import did_you_mean
+from shoal.model.logs.search import LogEntry
+
+
+class LogSource(Struct, frozen=True, kw_only=True):
+    """An app, a service or a replica whose logs are wanted.
+
+    Attributes:
+        selection: the query parameters that select its logs.
+        services: those that exist now, with their canaries; none if it was removed.
+        replicas: the tasks of those services.
+        replica: the name of the only replica that is wanted, if any.
+    """
+
+    app: str
+    selection: Sequence[tuple[str, str]]
+    services: Sequence[ServiceStatus] = ()
+    replicas: Sequence[Replica] = ()
+    replica: str = ""
+
+    @property
+    def is_app(self) -> bool:
+        return ("app", self.app) in self.selection
+
+
+async def find_source(
+    client: Client, arguments: argparse.Namespace, text: str | None
+) -> LogSource | None:
+    """Return what a name stands for; None for an app that has neither services nor logs."""
+    name = await qualified_name(client, arguments, text, may_be_gone=True)
+    app, _, rest = name.partition("/")
+    try:
+        target = _with_candidates(await find_target(client, name))
+        if not target.services:
+            return await _removed_source(client, name, "")
+        replicas = await list_replicas(client, target)
+    except (NotFound, PermissionDenied) as error:  # a word may be taken for a foreign app
+        if removed := await _removed_source(client, name, current_app(arguments)):
+            return removed
+        if hint := await _suggestion(client, current_app(arguments), text or name, name):
+            raise type(error)(f"{error}; {hint}") from error
+        raise
+    # The manager adds the canaries, one-off tasks and other services as they come and go.
+    selection = [("service", service.id) for service in target.services]
+    return LogSource(
+        app=app,
+        selection=selection if rest else [("app", app), *selection],
+        services=target.services,
+        replicas=replicas,
+        replica=target.replica,
+    )
+
+
+def _with_candidates(target: Target) -> Target:
+    """Add the new version of each service that has a canary, as `web-canary`."""
+    candidates = (
+        replace(service, name=f"{service.name}-canary", id=service.canary.candidate_id)
+        for service in target.services
+        if service.canary is not None and service.canary.candidate_id
+    )
+    return target if target.replica else Target([*target.services, *candidates])
+
+
+async def _removed_source(client: Client, name: str, selected_app: str) -> LogSource | None:
+    """Return the removed app, service or replica of that name, if it has left any lines."""
+    for source in _removed_meanings(name, selected_app):
+        query = [*source.selection, ("ended", "1"), ("tail", "1")]
+        # COMPAT(peer 0.1): A manager of 0.1 answers 404, as any does if the app is hidden from
+        # this user.
+        with suppress(NotFound, PermissionDenied):
+            pages = [page async for page in search_logs(client, query, "1", follow=False)]
+            lines = (line for page in pages for line in page.lines)
+            if any(source.replica.partition(".")[2] in ("", place_of(line)) for line in lines):
+                return source
+    return None
+
+
+def place_of(line: LogEntry) -> str:
+    """Return the slot of a line's task, or its node if it has no slot."""
+    slot = line.task.rsplit(".", 2)[1]
+    return slot if slot.isdigit() and int(slot) else line.host
+
+
+def _removed_meanings(name: str, selected_app: str) -> Iterator[LogSource]:
+    app, _, rest = name.partition("/")
+    if not rest:
+        yield LogSource(app=app, selection=[("service", app)])
+        yield LogSource(app=app, selection=[("app", app)])
+        app, rest = selected_app, name
+    if app:
+        selection = [("service", service_name(app, rest.partition(".")[0]))]
+        yield LogSource(app=app, selection=selection, replica=rest if "." in rest else "")
+
+
+async def _suggestion(client: Client, selected_app: str, typed: str, name: str) -> str:
+    """Suggest the app or service that a name was meant to be, as it has to be typed."""
+    apps = {app.name: [each.name for each in app.services] for app in await list_apps(client)}
+    app, _, rest = name.partition("/")
+    if rest and app not in apps:
+        return did_you_mean(app, apps)
+    if rest:
+        key, prefix = rest.partition(".")[0], f"{app}/" if "/" in typed else ""
+        return "" if key in apps[app] else did_you_mean(key, apps[app], prefix)
+    of_others = (did_you_mean(name, keys, f"{other}/") for other, keys in apps.items())
+    nearest = did_you_mean(name, [*apps.get(selected_app, ()), *apps])
+    return nearest or next(filter(None, of_others), "")
