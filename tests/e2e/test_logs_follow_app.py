@@ -106,6 +106,8 @@ def test_logs_have_the_canary_and_services_that_come_and_go(
         assert sorted(reader.shoal("logs", "--all")) == sorted(followed)
         assert reader.shoal("logs", "site", "--level", "error") == [canary]
         assert reader.shoal("logs", "old") == ["old.1 | old line"]
+        task = json.loads(reader.shoal("logs", "new", "--grep=one-off", "--json")[0])["TaskID"]
+        assert reader.shoal("logs", "shop/new", "--task", task) == followed[-1:]
         assert reader.shoal("logs", "stie", status=1)[0].endswith("did you mean site?")
     shop.shoal("rm", "shop", "--yes")
     shop.deploy(old="second app")
@@ -124,6 +126,7 @@ def test_logs_take_several_services_times_levels_and_context(
     assert lines == [f"web.1 | {text}" for text in TRACE]
     lines = blog.shoal("logs", "db.1", "job", "--grep=^b", "-B1", "--no-log-prefix")
     assert lines == ["a", "b", "--", "d", "b"]
+    assert not blog.shoal("logs", "web", "--task", "x" * 25)
     assert not blog.shoal("logs", "--until", "3 days ago")
     assert blog.shoal("audit", "--since", "yesterday 18:00")[1:]
     assert blog.shoal("logs", "wbe", status=1)[0].endswith("did you mean web?")

@@ -36,7 +36,7 @@ _RELEASED_FIRST = {
         "--reclaim-images-at",
         "--state",
     },
-    "shoal logs": {"--all"},
+    "shoal logs": {"--all", "--tail"},
     "shoal ps": {"--all"},
     "shoal restore": {"--advertise-addr", "--context"},
     "shoal sandbox up": {"--bare", "--managers"},

@@ -1,6 +1,7 @@
 """`shoal logs`: prints an app's logs from all nodes by time, prefixed with task names."""
 
 import argparse
+import sys
 from collections.abc import Sequence
 from datetime import UTC
 
@@ -22,7 +23,7 @@ from shoal.model.logs.search import LEVELS, MAX_CONTEXT
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
-        "targets",
+        "target",
         nargs="*",
         type=target_name,
         metavar="APP[/SERVICE[.REPLICA]]",
@@ -57,6 +58,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         choices=LEVELS[1:],
         help="only lines of this level or a more severe one, with their stack traces",
     )
+    add("--task", type=_task_id, metavar="ID", help="only this task, also if it was removed")
     add("-t", "--timestamps", action="store_true", help="show timestamps")
     add("--no-log-prefix", action="store_true", help="do not print task names")
     add_json_argument(parser, "print one JSON object for each line")
@@ -68,6 +70,12 @@ def _line_count(text: str) -> str:
     if text != "all" and not (text.isascii() and text.isdigit()):
         raise argparse.ArgumentTypeError(f"{text!r} is neither a number of lines nor 'all'")
     return text.lstrip("0")[:18] or "0"  # still far more lines than a log has
+
+
+def _task_id(text: str) -> str:
+    if not (text.isascii() and text.isalnum()):
+        raise argparse.ArgumentTypeError(f"{text!r} is not the ID of a task")
+    return text.lower()
 
 
 def _context_count(text: str) -> int:
@@ -86,7 +94,7 @@ def run(arguments: argparse.Namespace) -> int:
         raise InvalidArgument(
             "-A, -B and -C print the lines around a match: add --grep or --level"
         )
-    if arguments.since or arguments.until or is_searched:
+    if arguments.since or arguments.until or arguments.task or is_searched:
         arguments.all = True
     return run_with_client(arguments, _show_logs)
 
@@ -111,7 +119,7 @@ def _read_times(arguments: argparse.Namespace) -> None:
 async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.lines_before or arguments.lines_after:
         await require_release(client, "0.7", "printing context with -A, -B or -C")
-    names = dict.fromkeys(arguments.targets or [None])
+    names = dict.fromkeys(arguments.target or [None])
     found = [await find_source(client, arguments, name) for name in names]
     if not (sources := [source for source in found if source is not None]):
         return 0
@@ -125,8 +133,24 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
     await printer.print_logs(_query(sources, arguments, only_ended=is_over))
     if not printer.has_printed:
         await _check_log_drivers(client, sources)
+    if arguments.task:
+        return _task_status(printer, arguments.task)
     hosts = {replica.host for source in sources for replica in source.replicas}
     return int(any((LINES, host) in printer.warned for host in hosts))
+
+
+def _task_status(printer: LogPrinter, task: str) -> int:
+    """Return the exit status for --task, and explain an empty output."""
+    if printer.has_printed:
+        return 0
+    if printer.warned:  # the task may have run on the node that the warning names
+        return 1
+    print(
+        f"shoal: no lines of task {task} were found: it wrote none that match, its log has"
+        " expired, or this is not the full ID of a task of this app or service",
+        file=sys.stderr,
+    )
+    return 0
 
 
 def _query(
@@ -134,6 +158,7 @@ def _query(
 ) -> list[tuple[str, str]]:
     options = {
         "before": arguments.before,
+        "task": arguments.task,
         "search": arguments.grep,
         "level": arguments.level,
         "linesbefore": arguments.lines_before,
