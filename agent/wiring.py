@@ -155,7 +155,9 @@ async def build_agent(
         server=server,
         sockets=sockets,
         activity=activity,
-        charts=observe_host(config, engine, gateway, router, clock),
+        charts=observe_host(
+            config, engine, images, builds.cache_mounts, gateway, router, clock
+        ),
     )
 
 

@@ -39,6 +39,7 @@ ROOTS = {
     "api.apps.review_apps": ("ReviewStatus",),
     "api.apps.rollouts": ("RolloutStatus",),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
+    "api.usage": ("DiskReport", "LoadReport"),
     "api.volume_backups": (
         "AppBackup",
         "RestorePlan",

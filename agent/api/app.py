@@ -59,7 +59,7 @@ def build(
 ) -> Router:
     """Return all routes; `subnet` is the `bridge` network's subnet and gateway."""
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
-    caches = builds.cache_mounts
+    caches = BuildCacheUsage(builds.cache_mounts, images, clock)
     new_images = NewImageHandlers(engine, ImageMaker(images, clock), images.names)
     local_networks = LocalNetworks(engine.networks, engine.registry, *subnet, clock)
     tunnels = RepositoryTunnels(host.root)
@@ -77,7 +77,7 @@ def build(
         ImageSharingHandlers(images, ReadAccess(images.other_hosts.signers, clock)),
         RegistryHandlers(images, engine.events, new_images.import_image),
         TagHandlers(images, clock),
-        BuildCacheHandlers(BuildCacheUsage(caches, images, clock), engine.events, clock),
+        BuildCacheHandlers(caches, engine.events, clock),
         VolumeHandlers(engine, clock),
         NetworkHandlers(local_networks, ClusterNetworks(gateway, engine.registry)),
         NetworkConnectHandlers(engine, gateway),

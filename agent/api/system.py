@@ -15,7 +15,7 @@ from aiohttp import web
 from agent.api.build.cache import cache_row
 from agent.api.cluster import ClusterGateway
 from agent.api.images import listing
-from agent.build.builder.cache.mounts import CacheMounts
+from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.engine.engine import Engine
 from agent.engine.queries.container_inspect import format_time
 from agent.images.registry.endpoints import LOOPBACK, RegistrySettings
@@ -98,7 +98,7 @@ class SystemHandlers:
         self,
         engine: Engine,
         images: ImageStore,
-        caches: CacheMounts,
+        caches: BuildCacheUsage,
         cluster: ClusterGateway,
         host: HostInfo,
         clock: Clock,

@@ -19,7 +19,7 @@ import structlog
 
 from agent.metrics.readings import HOST
 from shoal.common.linux.checked_reads import DamagedFile, check_start, delete_damaged
-from shoal.model.api.charts import KEPT_MINUTES, ChartQuery, Minutes, Usage
+from shoal.model.api.charts import DISK, KEPT_MINUTES, ChartQuery, Minutes, Usage
 
 _log = structlog.get_logger(__name__)
 
@@ -56,12 +56,12 @@ class ChartFile:
 
     def write_rows(self, minute: int, used: Mapping[bytes, Usage]) -> None:
         """Like `write`, with the hashes of the names, as `rows` returns them."""
-        host = _key(HOST)
+        of_host = {_key(HOST), _key(DISK)} & used.keys()
 
         def rank(key: bytes) -> tuple[float, ...]:
-            return key == host, used[key].restarts, used[key].requests, used[key].cpu
+            return key in of_host, used[key].restarts, used[key].requests, used[key].cpu
 
-        keys = sorted(used, key=rank, reverse=True)[: 1 + MAX_SERVICES]
+        keys = sorted(used, key=rank, reverse=True)[: len(of_host) + MAX_SERVICES]
         rows = b"".join(_ROW.pack(key, *msgspec.structs.astuple(used[key])) for key in keys)
         header = _HEADER.pack(zlib.crc32(rows), minute, len(keys))
         with self._open() as file:

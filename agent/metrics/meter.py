@@ -113,6 +113,7 @@ def _read_host(config: AgentConfig) -> HostReading:
         memory=memory["MemTotal:"],
         memory_available=memory["MemAvailable:"],
         disk=disk.total,
+        disk_used=disk.used,
         disk_available=disk.free,
         received=received,
         sent=sent,

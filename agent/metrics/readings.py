@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import msgspec
 
 from agent.runtime.runtime import Stats
-from shoal.model.api.charts import Usage
+from shoal.model.api.charts import DISK, Usage
 
 HOST = ""
 """The pseudo service name for the whole host."""
@@ -20,6 +20,7 @@ class HostReading(msgspec.Struct, frozen=True, kw_only=True):
     memory: int
     memory_available: int
     disk: int
+    disk_used: int
     disk_available: int
     received: int
     sent: int
@@ -71,7 +72,7 @@ def increase(before: float, now: float) -> float:
 
 
 def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
-    """Return the usage of each service and of `HOST` between two readings."""
+    """Return the usage of each service, of `HOST` and of `DISK` between two readings."""
     seconds = now.at - before.at
     used = defaultdict[str, Usage](Usage)
     # Traffic is a sum over interfaces: removing one lowers it, which is not a reset.
@@ -81,6 +82,7 @@ def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
         received=max(0, now.host.received - before.host.received) / seconds,
         sent=max(0, now.host.sent - before.host.sent) / seconds,
     )
+    used[DISK] = Usage(memory=now.host.disk_used)
     for key, container in now.containers.items():
         if not container.service:
             continue

@@ -135,6 +135,11 @@ def forget(volumes: Volumes, name: str) -> None:
             (volumes.directory / name).unlink()
 
 
+def originals(volumes: Volumes) -> list[Path]:
+    """Return the directories that conversions keep until they are confirmed."""
+    return list((volumes.directory / _ORIGINALS).glob("*"))
+
+
 def _original(volumes: Volumes, name: str) -> Path:
     check_volume(name, "", {})
     return volumes.directory / _ORIGINALS / name

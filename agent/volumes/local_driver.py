@@ -367,6 +367,10 @@ class Volumes:
         self.directory.mkdir(parents=True, exist_ok=True)
         return new_staging_directory(self.directory)
 
+    def temporary_directories(self) -> list[Path]:
+        """Return the directories of copies that are being made, and of unfinished removals."""
+        return [*self.directory.glob(f"{STAGING}/*"), *self.directory.glob(f"{_REMOVED}*")]
+
     def _make(self, name: str, labels: Mapping[str, str], options: Mapping[str, str]) -> Volume:
         volume = Volume(
             name=name,

@@ -75,6 +75,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("outdated", partial(load_outdated, backend))
     router.bind_lazily("recovery", partial(load_recovery, backend))
     router.bind_lazily("reviews", partial(load_reviews, backend))
+    router.bind_lazily("usage", partial(load_usage, backend))
     ContainerHandlers(backend).add_to(router)
     return router
 
@@ -182,6 +183,14 @@ async def load_reviews(backend: Backend) -> tuple[object, ...]:
     from manager.api.apps.review_apps import ReviewHandlers
 
     return (ReviewHandlers(backend),)
+
+
+async def load_usage(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of `shoal top` and `shoal df`."""
+    await import_in_thread("manager.api.usage.routes")
+    from manager.api.usage.routes import UsageHandlers
+
+    return (UsageHandlers(backend),)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:

@@ -42,6 +42,8 @@ GROUPS = {
         Verb("status", "shoal.cli.apps.status", "show problems and the state of each app"),
         Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
         Verb("logs", "shoal.cli.apps.tasks.logs", "show the logs of an app or a service"),
+        Verb("top", "shoal.cli.usage.top", "show the CPU and memory use of apps and nodes"),
+        Verb("df", "shoal.cli.usage.df", "show what uses the disks, and how to free space"),
         Verb("exec", "shoal.cli.apps.tasks.exec", "run a command in a task of a service"),
         Verb(
             "run",

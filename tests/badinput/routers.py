@@ -16,7 +16,7 @@ from agent.api.mesh import MeshHandlers
 from agent.api.monitoring import host_usage
 from agent.api.monitoring.log_search import LogSearchHandler
 from agent.api.monitoring.metrics import MetricsHandler
-from agent.api.monitoring.observability import ChartHandlers
+from agent.api.monitoring.observability import ChartHandlers, load_disk_usage
 from agent.api.quorum import QuorumHandlers
 from agent.api.restore import RestoreHandlers
 from agent.api.volumes.copies import VolumeCopyHandlers
@@ -74,6 +74,7 @@ def _agent_router(nothing: Any) -> Router:
         Recorder(nothing, "", nothing, nothing),
     )
     router.bind_lazily("replication", load_copies)
+    router.bind_lazily("disk usage", lambda: load_disk_usage(*[nothing] * 5))
     return router
 
 

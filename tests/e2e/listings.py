@@ -64,6 +64,8 @@ NOT_COMPARED = {
     "node label": "labels belong to nodes; test_cluster_from_backup.py covers their return",
     "upgrade status": "it lists the nodes' versions",
     "audit": "the recovery adds entries, and the nodes' own logs are lost with them",
+    "top": "it measures the new nodes",
+    "df": "it measures the new nodes' disks; `volume ls` compares the volumes",
     "doctor": "it checks one host",
     "cluster ls": "it lists what the laptop has saved",
     "sandbox ls": "it lists this machine's sandboxes",

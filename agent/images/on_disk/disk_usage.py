@@ -4,7 +4,7 @@ An image takes its unpacked layers and its blobs, and also holds the build steps
 that are deleted with it. As in Docker, file sizes are not rounded up to blocks.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from agent.images.image import Image
@@ -45,12 +45,33 @@ class DiskUsage:
 
     def rows(self, listed: Sequence[Image]) -> dict[str, tuple[int, int]]:
         """Return the bytes that each image holds, and how many of them are shared."""
-        held = {image.id: self._parts_of(self._with_origins([image.id])) for image in listed}
+        held = {image.id: self._parts_of(self.with_origins([image.id])) for image in listed}
         uses = Counter(part for parts in held.values() for part in parts)
         return {
             image_id: (self._bytes(parts), self._bytes(p for p in parts if uses[p] > 1))
             for image_id, parts in held.items()
         }
+
+    def listed(self) -> list[str]:
+        """Return the IDs of the images that are more than steps of a build."""
+        return [
+            image.id for image in self._images.values() if not image.is_cache or image.names
+        ]
+
+    def held(self, image_ids: Sequence[str]) -> dict[tuple[int, ...], int]:
+        """Return the bytes that each group of images holds, by their places in `image_ids`."""
+        holders = defaultdict[str, list[int]](list)
+        for place, image_id in enumerate(image_ids):
+            for part in self._parts_of(self.with_origins([image_id])):
+                holders[part].append(place)
+        sizes = Counter[tuple[int, ...]]()
+        for part, places in holders.items():
+            sizes[tuple(places)] += self._sizes[part]
+        return sizes
+
+    def without(self, kept: Iterable[str]) -> int:
+        """Return the bytes that deleting all other images and steps would free."""
+        return self._bytes(self._sizes.keys() - self._parts_of(kept))
 
     def freed(self, deleted: Collection[str], later: "DiskUsage") -> int:
         """Return the bytes of these images that are gone at a later moment."""
@@ -58,11 +79,10 @@ class DiskUsage:
         return self._bytes(gone - later._sizes.keys())
 
     def _needed(self) -> set[str]:
-        return self._with_origins(
-            [image.id for image in self._images.values() if not image.is_cache or image.names]
-        )
+        return self.with_origins(self.listed())
 
-    def _with_origins(self, image_ids: Sequence[str]) -> set[str]:
+    def with_origins(self, image_ids: Sequence[str]) -> set[str]:
+        """Return these images, and the parents and stages that they were built from."""
         found, waiting = set[str](), list(image_ids)
         while waiting:
             if (image := self._images.get(waiting.pop())) and image.id not in found:

@@ -286,7 +286,11 @@ class LocalImages:
 
     def is_used(self, image: Image) -> bool:
         """Whether a container uses the image, or it has child images."""
-        return bool(self._in_use.users_of(image.id)) or self.has_children(image)
+        return self.has_users(image) or self.has_children(image)
+
+    def has_users(self, image: Image) -> bool:
+        """Whether a container or a build uses the image."""
+        return self._in_use.has_users(image.id)
 
     def has_children(self, image: Image) -> bool:
         """Whether the image has child images on this host."""

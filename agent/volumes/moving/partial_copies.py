@@ -45,6 +45,10 @@ class PartialCopies:
     def path_of(self, name: str) -> Path:
         return self._root / name
 
+    def directories(self) -> list[Path]:
+        """Return the directories of all copies, also half-deleted ones. Blocking."""
+        return list(self._root.glob("*"))
+
     def take(self, name: str, token: str, destination: Path) -> None:
         """Move away the copy that the pass with this token has completed. Blocking."""
         copy = self.path_of(name)
@@ -71,7 +75,7 @@ class PartialCopies:
         await asyncio.to_thread(self._expire, (clock.now() - PARTIAL_COPY_TIME).timestamp())
 
     def _expire(self, limit: float) -> None:
-        for copy in list(self._root.glob("*")):
+        for copy in self.directories():
             with suppress(FileNotFoundError):
                 try:
                     with locked(copy):

@@ -1,24 +1,32 @@
 """`GET /shoal/v1/charts`: sums the chart data of all nodes."""
 
+from collections.abc import Iterator
 from contextlib import aclosing
+
+from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
+from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.charts import (
+    DISK,
     KEPT_HOURS,
     KEPT_MINUTES,
     MINUTES_PER_HOUR,
     STEP_SECONDS,
     ChartQuery,
     Charts,
+    DeployMark,
     Minutes,
     add_minutes,
     charts_of,
 )
 from shoal.model.api.routes.shoal_routes import HOST_CHARTS, HOST_HOURLY_CHARTS
+from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 
@@ -42,15 +50,48 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
     nodes = nodes_to_ask(view, selected_node(view, call))
     hosts = HostQuery(backend, route.path())
     total: Minutes = [None] * count
+    disk: Minutes = [None] * count
     warnings = []
 
     async def add(node: Node) -> None:
         try:
-            async with aclosing(hosts.answers(node.id, query, Minutes)) as answers:
-                async for minutes in answers:
-                    total[:] = add_minutes(total, minutes)
+            minutes = await _minutes_of(hosts, node, query)
+            total[:] = add_minutes(total, minutes)
+            if not query.services:
+                used = await _minutes_of(
+                    hosts, node, replace(query, services=frozenset({DISK}))
+                )
+                # COMPAT(peer 0.6): An agent before 0.7 reports 0 bytes, which is a gap.
+                used = [minute if minute and minute.memory else None for minute in used]
+                disk[:] = add_minutes(disk, used)
+                if minutes[-1] and not used[-1]:
+                    warnings.append(
+                        f"The disk chart lacks {node.name}: it runs an earlier version of Shoal"
+                    )
         except ClusterError as error:
             warnings.append(f"The metrics of {node.name} are missing: {error}")
 
     await run_all(add(node) for node in nodes)
-    return charts_of(query, step, total, tuple(sorted(warnings)))
+    charts = charts_of(query, step, total, tuple(sorted(warnings)))
+    if not query.services:
+        charts.series["disk"] = [minute.memory if minute else None for minute in disk]
+    marks = sorted(_deploys(view, query, charts.start), key=lambda mark: mark.time)
+    return replace(charts, deploys=tuple(marks))
+
+
+async def _minutes_of(hosts: HostQuery, node: Node, query: ChartQuery) -> Minutes:
+    found: Minutes = [None] * query.minutes
+    async with aclosing(hosts.answers(node.id, query, Minutes)) as answers:
+        async for minutes in answers:
+            found = add_minutes(found, minutes)
+    return found
+
+
+def _deploys(view: View, query: ChartQuery, start: int) -> Iterator[DeployMark]:
+    """Yield the stored versions since `start` of the apps that have a selected service."""
+    apps = caller_apps()
+    for version in view.all_keyed(AppVersion):
+        time = int(version.created_at.timestamp())
+        is_selected = not query.services or not query.services.isdisjoint(version.services)
+        if time >= start and is_selected and (not apps or version.app in apps):
+            yield DeployMark(time=time, app=version.app, version=version.number)

@@ -48,7 +48,7 @@ class HostQuery:
                     sending = client.send(Request("GET", target))
                     response = await stack.enter_async_context(sending)
                 if response.status != HTTPStatus.OK:
-                    raise _refusal(await response.error())
+                    raise refusal(await response.error())
                 async for line in response.lines():
                     await self._wait_for_turn()
                     yield msgspec.json.decode(line, type=kind)
@@ -63,7 +63,8 @@ class HostQuery:
             await asyncio.sleep(0)
 
 
-def _refusal(error: ClusterError) -> ClusterError:
+def refusal(error: ClusterError) -> ClusterError:
+    """Return the error to report for an agent's error response."""
     # An agent without this route forwards it to its manager, or reports that it has no manager.
     if isinstance(error, NotFound) or error.code == ErrorCode.NOT_A_MANAGER:
         return Unavailable("it runs an earlier version of Shoal")

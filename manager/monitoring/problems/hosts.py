@@ -224,6 +224,7 @@ def filling_disk(
         hosts=(name,),
         actions=(
             prune,
+            Action(label="See what else can be freed", command="shoal df"),
             Action(
                 label="If that is not enough, find and remove the largest files", command=look
             ),

@@ -28,6 +28,11 @@ shoal ps shop
 shoal logs shop/web --follow
 shoal logs web db --since 'yesterday 18:00' --level error
 shoal logs web --grep timeout -C 3
+shoal top
+shoal top --sort memory
+shoal top shop
+shoal df
+shoal df shop --json
 shoal exec shop/web sh
 shoal exec -u postgres shop/db psql
 shoal run web python manage.py migrate

@@ -1,6 +1,19 @@
 """How prominent each command is in the help. One that is not named here is an everyday one."""
 
-NEXT = ("git", "cp", "open", "promote", "abort", "ingress", "dns", "access", "audit", "import")
+NEXT = (
+    "top",
+    "df",
+    "git",
+    "cp",
+    "open",
+    "promote",
+    "abort",
+    "ingress",
+    "dns",
+    "access",
+    "audit",
+    "import",
+)
 """`shoal help` names these in one line."""
 
 RARE = frozenset(

@@ -10,6 +10,9 @@ STEP_SECONDS = 60
 MINUTES_PER_HOUR = 60
 KEPT_MINUTES = KEPT_HOURS = 24 * 60
 """Each of the two chart files has this many slots."""
+DISK = "/disk"
+"""A pseudo service, whose `memory` is the used space of the host's disk. So the chart files
+keep their format, and an hour has the maximum."""
 
 
 class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,13 +56,25 @@ Minutes = list[Usage | None]
 """Usage per minute; None for a minute without measurements."""
 
 
+class DeployMark(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """A version of an app, and the Unix time at which its deploy began."""
+
+    time: int
+    app: str
+    version: int
+
+
 class Charts(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """The response: one value per step for each `Usage` field, from `start` (Unix time)."""
+    """The response: one value per step for each `Usage` field, from `start` (Unix time).
+
+    The series of nodes also have `disk`.
+    """
 
     start: int
     step: int
     series: dict[str, list[float | None]]
     warnings: tuple[str, ...]
+    deploys: tuple[DeployMark, ...] = ()
 
 
 def add_minutes(one: Minutes, other: Minutes) -> Minutes:

@@ -194,7 +194,9 @@ def test_deployer_cannot_add_privileges_and_viewer_is_read_only(
     for label in ("Scale", "Restart", "Remove", "Roll back"):
         expect(guest.main.get_by_role("button", name=label)).to_have_count(0)
     assert guest.unexpected_errors() == []  # from here on, a 403 fails the test
-    for view in guest.page.get_by_role("navigation", name="Main").get_by_role("link").all():
+    menu = guest.page.get_by_role("navigation", name="Main")
+    expect(menu.get_by_role("link", name="Users")).to_be_visible()  # a service is under "More"
+    for view in reversed(menu.get_by_role("link").all()):
         view.click()
         expect(view).to_have_attribute("aria-current", "page")
         expect(guest.main.locator(".loading, [role=alert]")).to_have_count(0)

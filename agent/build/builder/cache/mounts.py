@@ -229,6 +229,10 @@ class CacheMounts:
             found.append(usage)
         return found
 
+    def directories(self) -> dict[Path, bool]:
+        """Return each cache's directory, and whether a build is using it."""
+        return {cache.files: cache.users > 0 for cache in self._caches.values()}
+
     async def prune(self, rules: PruneRules) -> list[CacheUsage]:
         """Remove caches that no step uses, and return them."""
         usage, free = await self.usage(), await self.free_bytes()

@@ -15,6 +15,7 @@ VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
 Feature = Literal[
     "backups",
     "builder",
+    "disk usage",
     "dns",
     "editor",
     "git",
@@ -30,6 +31,7 @@ Feature = Literal[
     "reviews",
     "self-test",
     "traffic",
+    "usage",
     "volume jobs",
     "volume moves",
 ]

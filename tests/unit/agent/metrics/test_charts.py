@@ -12,7 +12,7 @@ from agent.metrics.ingress_requests import IngressRequests, parse_requests
 from agent.metrics.readings import HOST, ContainerReading, HostReading, Reading, usage_between
 from agent.metrics.recorder import ChartRecorder
 from agent.runtime.runtime import Stats
-from shoal.model.api.charts import KEPT_MINUTES, ChartQuery, Usage
+from shoal.model.api.charts import DISK, KEPT_MINUTES, ChartQuery, Usage
 from tests.unit.shoal.common.trusted import FixedClock
 
 WEB = frozenset({"web"})
@@ -43,6 +43,7 @@ def reading(at: float) -> Reading:
         memory=900,
         memory_available=100,
         disk=0,
+        disk_used=700,
         disk_available=0,
         received=0,
         sent=0,
@@ -66,6 +67,7 @@ def test_usage_is_the_difference_of_counters() -> None:
     assert usage_between(before, now) == {
         "web": Usage(0.5, 300, received=10, requests=3, errors=1, restarts=2),
         HOST: Usage(1, 800, requests=3, errors=1, restarts=2),
+        DISK: Usage(memory=700),
     }
 
 

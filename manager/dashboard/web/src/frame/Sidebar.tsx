@@ -5,7 +5,7 @@ import { useReading } from "@/api/useGet";
 import { areKeysOn, shortcuts, switchKeys, useKey } from "@/keys";
 import { link } from "@/router";
 import { Badge, Dialog, Icon } from "@/ui";
-import { mayOpen, MENU } from "@/views/table";
+import { mayOpen, MENU, MORE, type View } from "@/views/table";
 import { GoTo } from "./GoTo";
 import { switchTheme } from "./theme";
 
@@ -16,6 +16,13 @@ export function Sidebar({ current }: { current: string }) {
   useKey(":", "Go to a page, service, app or node", () => setOpen("go"));
   useKey("/", "Search", () => setOpen("go"));
   useKey("?", "Show keyboard shortcuts", () => setOpen("keys"));
+  const entry = ({ name, title, icon }: View) => (
+    <a href={link(name)} aria-current={name === current ? "page" : undefined} onClick={close}>
+      <Icon name={icon} />
+      {title}
+      {!name && <ProblemCount />}
+    </a>
+  );
   return (
     <header class={open === "menu" ? "sidebar unfolded" : "sidebar"}>
       <div class="masthead">
@@ -38,19 +45,17 @@ export function Sidebar({ current }: { current: string }) {
           <Icon name="menu" />
         </button>
       </div>
-      <nav aria-label="Main" onClick={close}>
+      <nav aria-label="Main">
         {Object.entries(MENU).map(([heading, views]) => (
           <div role="group" aria-label={heading}>
             <small aria-hidden="true">{heading}</small>
-            {views.filter(mayOpen).map(({ name, title, icon }) => (
-              <a href={link(name)} aria-current={name === current ? "page" : undefined}>
-                <Icon name={icon} />
-                {title}
-                {!name && <ProblemCount />}
-              </a>
-            ))}
+            {views.filter(mayOpen).map(entry)}
           </div>
         ))}
+        <details open={MORE.some(({ name }) => name === current)}>
+          <summary>More</summary>
+          <div>{MORE.filter(mayOpen).map(entry)}</div>
+        </details>
       </nav>
       <div class="account">
         <User />

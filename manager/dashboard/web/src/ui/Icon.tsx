@@ -12,6 +12,7 @@ const PATHS = {
   file: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h5",
   folder: "M3 5h6l2 3h10v11H3z",
   chart: "M4 4v16h16M8 15l4-5 3 3 5-7",
+  gauge: "M5 19a9 9 0 1 1 14 0zM12 14l4-5",
   logs: "M4 5h16M4 10h10M4 15h14M4 20h7",
   clock: `${CIRCLE}M12 7v5l3 2`,
   bell: "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4",

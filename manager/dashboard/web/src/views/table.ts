@@ -34,38 +34,40 @@ function resource(
   return view(title.toLowerCase(), title, icon, load, needs);
 }
 
-/** The views, grouped by menu heading. */
+/** The views of the menu, grouped by heading. What an app's owner needs comes first. */
 export const MENU: Record<string, View[]> = {
-  Cluster: [
+  Apps: [
     { name: "", title: "Overview", icon: "pulse", component: Overview },
     view("stacks", "Apps", "stack", () => import("./apps/Apps")),
-    view("services", "Services", "service", () => import("./services/Services")),
-    view("containers", "Containers", "container", () => import("./resources/Containers"), "cluster"),
-    view("hosts", "Nodes", "host", () => import("./nodes/Nodes"), "cluster"),
-  ],
-  Monitoring: [
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
+    view("usage", "Usage", "gauge", () => import("./usage/UsagePage")),
     view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
     view("timeline", "Activity", "clock", () => import("./timeline/TimelinePage")),
-    view("updates", "Updates", "list", () => import("./updates/Updates")),
     view("alerts", "Alerts", "bell", () => import("./alerts/Alerts")),
   ],
-  Resources: [
-    resource("Images", "image", "cluster"),
-    view("volumes", "Volumes", "volume", () => import("./resources/Volumes")),
-    resource("Networks", "network", "cluster"),
-    resource("Secrets", "secret", "cluster"),
-    resource("Configs", "file", "cluster"),
-  ],
-  Settings: [
+  Cluster: [
+    view("hosts", "Nodes", "host", () => import("./nodes/Nodes"), "cluster"),
     view("domains", "Domains", "globe", () => import("./domains/Domains"), "cluster"),
     view("backups", "Backups", "backup", () => import("./backups/Backups"), "admin"),
-    view("users", "Users", "user", () => import("./users/Users")),
   ],
 };
 
+/** The views that the menu folds away under "More". */
+export const MORE: View[] = [
+  view("updates", "Updates", "list", () => import("./updates/Updates")),
+  view("services", "Services", "service", () => import("./services/Services")),
+  view("containers", "Containers", "container", () => import("./resources/Containers"), "cluster"),
+  view("volumes", "Volumes", "volume", () => import("./resources/Volumes")),
+  resource("Images", "image", "cluster"),
+  resource("Networks", "network", "cluster"),
+  resource("Secrets", "secret", "cluster"),
+  resource("Configs", "file", "cluster"),
+  view("users", "Users", "user", () => import("./users/Users")),
+];
+
 export const VIEWS: View[] = [
   ...Object.values(MENU).flat(),
+  ...MORE,
   view("tasks", "Tasks", "service", () => import("./services/Tasks")),
   view("new", "New app", "stack", () => import("./apps/NewApp"), "deployer"),
 ];

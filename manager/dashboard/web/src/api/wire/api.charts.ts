@@ -5,4 +5,11 @@ export interface Charts {
   Step: number;
   Series: Record<string, (number | null)[]>;
   Warnings: string[];
+  Deploys: DeployMark[];
+}
+
+export interface DeployMark {
+  Time: number;
+  App: string;
+  Version: number;
 }

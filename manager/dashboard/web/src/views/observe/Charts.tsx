@@ -3,10 +3,10 @@ import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { Charts as Metrics } from "@/api/wire/api.charts";
-import { sum } from "@/format";
+import { dateAndTime, sum } from "@/format";
 import { useQuery } from "@/router";
 import { Loaded, Notice, useNow } from "@/ui";
-import { Plot } from "./Plot";
+import { type Mark, Plot } from "./Plot";
 import { Choice, type Option, queryOf, type Scope, ScopeChoice, useScope } from "./scope";
 
 const RANGES: Option[] = [
@@ -17,6 +17,7 @@ const RANGES: Option[] = [
   ["10080", "Last 7 days"],
   ["86400", "Last 60 days"],
 ];
+const NAMED_MARKS = 5;
 const REFRESH_MS = 60_000;
 // Refresh in mid-minute: rates over the first seconds of a minute are noisy.
 const INTO_MINUTE_MS = 30_000;
@@ -41,9 +42,12 @@ export default function Charts(page: Scope) {
   );
 }
 
-function Plots({ Start, Step, Series, Warnings, cores }: Metrics & { cores: number }) {
-  const { cpu = [], memory, received, sent, requests, errors, restarts } = Series;
+function Plots({ Start, Step, Series, Warnings, Deploys, cores }: Metrics & { cores: number }) {
+  const { cpu = [], memory, received, sent, requests, errors, restarts, disk } = Series;
   const times = useMemo(() => cpu.map((_, index) => Start + index * Step), [Series]);
+  // COMPAT(peer 0.6): An older manager sends no deploys.
+  const marks = (Deploys ?? []).map(({ Time, App, Version }): Mark => [Time, `${App} version ${Version}`]);
+  const axis = { times, marks };
   return (
     <>
       {Warnings.map((warning) => (
@@ -52,12 +56,12 @@ function Plots({ Start, Step, Series, Warnings, cores }: Metrics & { cores: numb
         </Notice>
       ))}
       <div class="grid">
-        <Plot title="CPU" unit="cores" capacity={cores} times={times} lines={[["Used", "busy", cpu]]} />
-        <Plot title="Memory" unit="bytes" times={times} lines={[["Used", "busy", memory]]} />
+        <Plot title="CPU" unit="cores" capacity={cores} {...axis} lines={[["Used", "busy", cpu]]} />
+        <Plot title="Memory" unit="bytes" {...axis} lines={[["Used", "busy", memory]]} />
         <Plot
           title="Network"
           unit="traffic"
-          times={times}
+          {...axis}
           lines={[
             ["In", "busy", received],
             ["Out", "warn", sent],
@@ -66,14 +70,30 @@ function Plots({ Start, Step, Series, Warnings, cores }: Metrics & { cores: numb
         <Plot
           title="Ingress"
           unit="rate"
-          times={times}
+          {...axis}
           lines={[
             ["Requests", "busy", requests],
             ["5xx", "bad", errors],
           ]}
         />
       </div>
-      <Plot title="Restarts" unit="events" times={times} lines={[["Tasks", "bad", restarts]]} />
+      <div class="grid">
+        {disk && <Plot title="Disk" unit="bytes" {...axis} lines={[["Used", "busy", disk]]} />}
+        <Plot title="Restarts" unit="events" {...axis} lines={[["Tasks", "bad", restarts]]} />
+      </div>
+      {marks.length > 0 && <DeployLegend marks={marks} />}
     </>
+  );
+}
+
+/** Names the newest marks, also for those who have no pointer. */
+function DeployLegend({ marks }: { marks: Mark[] }) {
+  const named = marks.slice(-NAMED_MARKS).map(([time, label]) => `${label} (${dateAndTime(1000 * time)})`);
+  const earlier = marks.length - named.length;
+  return (
+    <p class="muted">
+      Dashed lines mark deploys: {named.reverse().join(", ")}
+      {earlier > 0 && ` and ${earlier} earlier`}.
+    </p>
   );
 }

@@ -28,6 +28,9 @@ const HOUR = 3600;
 
 export type Line = [label: string, tone: Tone, values: (number | null)[] | undefined];
 
+/** An event at a Unix time, drawn as a vertical line. */
+export type Mark = [time: number, label: string];
+
 interface Props {
   title: string;
   unit: keyof typeof UNITS;
@@ -36,15 +39,25 @@ interface Props {
   /** Unix timestamps. */
   times: number[];
   lines: Line[];
+  marks?: Mark[];
 }
 
 export function Plot(props: Props) {
-  const { title, unit, capacity, times, lines } = props;
+  const { title, unit, capacity, times, lines, marks = [] } = props;
+  const step = (times[1] ?? 0) - (times[0] ?? 0);
+  // A mark is drawn at the point whose interval contains it.
+  const marksAt = (start = 0) => marks.filter(([time]) => start <= time && time < start + step);
+  const marked = useRef<number[]>([]);
+  marked.current = times.filter((time) => marksAt(time).length);
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | undefined>(undefined);
   const [pointed, setPointed] = useState<number | null>(null);
   useLayoutEffect(() => {
-    const drawn = (plot.current = new uPlot(options(props, box.current!, setPointed), [], box.current!));
+    const drawn = (plot.current = new uPlot(
+      options(props, box.current!, setPointed, marked),
+      [],
+      box.current!,
+    ));
     const stop = keepFitting(drawn, box.current!);
     return () => {
       stop();
@@ -71,7 +84,12 @@ export function Plot(props: Props) {
       <div class="plot">
         <div ref={box} class="muted" role="img" aria-label={`${title}: ${peaks.join(", ")}`} />
         {pointed !== null && (
-          <small>{pointedTime(times[pointed] ?? 0, (times[1] ?? 0) - (times[0] ?? 0))}</small>
+          <small>
+            {[
+              ...marksAt(times[pointed]).map(([, label]) => label),
+              pointedTime(times[pointed] ?? 0, step),
+            ].join(", ")}
+          </small>
         )}
       </div>
     </Card>
@@ -100,6 +118,7 @@ function options(
   { unit, lines }: Props,
   box: HTMLElement,
   onPoint: (index: number | null) => void,
+  marked: { current: number[] },
 ): uPlot.Options {
   const { format, least, steps }: Unit = UNITS[unit];
   // CSS does not apply to a canvas, so copy the colours from the legend.
@@ -141,8 +160,27 @@ function options(
       },
     ],
     series: [{}, ...series],
-    hooks: { setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
+    hooks: {
+      setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)],
+      draw: [(plot) => drawMarks(plot, marked.current, getComputedStyle(box).color)],
+    },
   };
+}
+
+function drawMarks(plot: uPlot, times: number[], colour: string): void {
+  const { ctx, bbox } = plot;
+  ctx.save();
+  ctx.strokeStyle = colour;
+  ctx.lineWidth = devicePixelRatio;
+  ctx.setLineDash([4 * devicePixelRatio, 3 * devicePixelRatio]);
+  ctx.beginPath();
+  for (const time of times) {
+    const x = Math.round(plot.valToPos(time, "x", true));
+    ctx.moveTo(x, bbox.top);
+    ctx.lineTo(x, bbox.top + bbox.height);
+  }
+  ctx.stroke();
+  ctx.restore();
 }
 
 /** Returns the indexes of values between two gaps, which a line alone would not show. */

@@ -1,0 +1,216 @@
+"""`shoal top` and `shoal df`, compared with `du`, the kernel's counters and real deletions."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster
+from tests.e2e.limited_user import User
+from tests.polling import eventually
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+
+MB = 10**6
+_SHOP = """
+name: shop
+services:
+  db:
+    build: .
+    command:
+      - sh
+      - -c
+      - |
+        head -c 8000000 /dev/urandom >/data/a; ln /data/a /data/b; truncate -s 1G /data/sparse
+        head -c 3000000 /dev/urandom >/written; head -c 30000000 /dev/zero >/dev/shm/held
+        yes 'a line of the log' | head -n 20000; touch /data/done; while :; do :; done
+    stop_grace_period: 0s
+    volumes: ["data:/data"]
+    deploy:
+      placement: {constraints: [node.hostname==w1]}
+      resources: {limits: {cpus: "0.1"}}
+volumes: {data: {}}
+"""
+_BLOG = """
+name: blog
+services:
+  web:
+    image: busybox
+    command: [sleep, "9999"]
+    stop_grace_period: 0s
+    volumes: ["posts:/posts"]
+    deploy: {placement: {constraints: [node.hostname==w1]}}
+volumes: {posts: {}}
+"""
+
+
+def shoal(cluster, *words, cwd=None, status=0):
+    variables = {
+        "DOCKER_HOST": cluster.hosts["m1"]["docker_host"],
+        "SHOAL_BACKUP_PASSPHRASE": "a long passphrase",
+    }
+    done = subprocess.run(
+        [*cluster.shoal, *words],
+        env=os.environ | variables,
+        cwd=cwd,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == status, done.stdout + done.stderr
+    return done
+
+
+def report(cluster, *words, status=0):
+    return json.loads(shoal(cluster, *words, "--json", status=status).stdout)
+
+
+def named(rows):
+    return {row["Name"]: row for row in rows}
+
+
+def du(path, *flags):
+    return int(subprocess.check_output(["du", "-sxB1", *flags, path]).split()[0])
+
+
+def state_of(cluster, host):
+    return Path(cluster.call(host, "/info")["DockerRootDir"])
+
+
+@pytest.fixture(scope="module")
+def apps(images, tmp_path_factory):
+    cluster = Cluster(f"use{os.getpid() % 100000}")
+    try:
+        cluster.up(1, 1)
+        cluster.load("busybox-latest")
+        for text in (_SHOP, _BLOG):
+            project = tmp_path_factory.mktemp("project")
+            (project / "compose.yaml").write_text(text)
+            dockerfile = "FROM busybox\nRUN head -c 5000000 /dev/urandom >/own\n"
+            (project / "Dockerfile").write_text(dockerfile)
+            shoal(cluster, "deploy", cwd=project)
+        eventually((state_of(cluster, "w1") / "volumes/shop_data/_data/done").exists, bool)
+        yield cluster
+    finally:
+        cluster.sandbox("down")
+
+
+def test_figures_agree_with_du_and_with_a_known_load(apps):
+    disk, state = report(apps, "df"), state_of(apps, "w1")
+    rows, nodes = named(disk["Apps"]), named(disk["Nodes"])
+    shop = rows["shop"]
+    assert shop["Volumes"]["Bytes"] == du(state / "volumes/shop_data/_data") < 9 * MB
+    assert shop["Containers"]["Bytes"] == pytest.approx(3 * MB, rel=0.05)
+    logs = sum(map(du, state.glob("containers/*/log")))
+    assert nodes["w1"]["Logs"]["Bytes"] == logs > 300_000
+    assert rows["blog"]["Images"]["Bytes"] < MB < rows["(shared)"]["Images"]["Bytes"]
+    stored = du(state / "images", "--apparent-size")
+    assert nodes["w1"]["Images"]["Bytes"] == pytest.approx(stored, rel=0.05)
+    totals = [sum(row["Total"]["Bytes"] for row in disk[key]) for key in ("Apps", "Nodes")]
+    assert totals[0] == totals[1]
+
+    load = eventually(
+        lambda: report(apps, "top")["Apps"], lambda found: 0.07 < found[0]["Cores"] < 0.13
+    )
+    assert [app["Name"] for app in load] == ["shop", "blog"]
+    assert 30 * MB < load[0]["Memory"] < 45 * MB
+    assert load[1]["Cores"] < 0.01
+    assert "shop_db  w1" in shoal(apps, "top", "shop").stdout
+    assert "did you mean shop?" in shoal(apps, "df", "shpo", status=1).stderr
+
+
+@pytest.mark.release
+def test_printed_commands_free_what_df_says_and_df_deletes_nothing(apps, tmp_path):
+    state = state_of(apps, "m1")
+    fill = "head -c 4000000 /dev/urandom >/v/file"
+    apps.docker("m1", "run", "--rm", "-v", "forgotten:/v", "busybox", "sh", "-c", fill)
+    dockerfile = "FROM busybox\nRUN head -c 6000000 /dev/urandom >/deps\nRUN exit 1\n"
+    (tmp_path / "Dockerfile").write_text(dockerfile)
+    (tmp_path / "compose.yaml").write_text("name: broken\nservices: {web: {build: .}}")
+    shoal(apps, "deploy", cwd=tmp_path, status=1)
+    apps.docker("m1", "volume", "create", "-o", "type=nfs", "-o", "device=:/none", "share")
+    shoal(apps, "app", "stop", "--app", "blog")
+    disk = report(apps, "df")
+    assert named(disk["Nodes"])["m1"]["Builds"]["Bytes"] >= 6 * MB
+    assert sum(c["Size"] for c in apps.call("m1", "/system/df")["BuildCache"]) >= 6 * MB
+    volumes = named(disk["Volumes"])
+    assert (volumes["forgotten"]["State"], volumes["blog_posts"]["State"]) == (
+        "unused",
+        "in use",
+    )
+    assert volumes["share"]["Size"] == {"Bytes": None, "IsComplete": False}
+    steps = {step["Command"]: step for step in disk["Freeable"]}
+    removal, prune = "shoal volume rm forgotten --node m1", "shoal node prune m1"
+    assert [command for command in steps if "volume" in command] == [removal]
+    assert steps[removal]["Loss"]
+    for command, folders in ((removal, ["volumes"]), (prune, ["images", "build-caches"])):
+        before = sum(du(state / name, "--apparent-size") for name in folders)
+        shoal(apps, *shlex.split(command)[1:], *["--yes"] * (command == removal))
+        freed = before - sum(du(state / name, "--apparent-size") for name in folders)
+        assert freed == pytest.approx(steps[command]["Size"]["Bytes"], rel=0.05)
+    assert not {removal, prune} & {step["Command"] for step in report(apps, "df")["Freeable"]}
+    shoal(apps, "app", "start", "--app", "blog")
+
+
+@pytest.mark.release
+def test_partial_copy_of_a_move_is_shown_and_can_be_freed(apps):
+    copy = state_of(apps, "m1") / "volumes/.partial-copies/shop_data"
+    (copy / "files").mkdir(parents=True)
+    (copy / "files/a").write_bytes(os.urandom(MB))
+    disk = report(apps, "df", "shop")
+    (partial,) = (volume for volume in disk["Volumes"] if volume["State"] == "partial copy")
+    assert (partial["Node"], partial["Size"]["Bytes"]) == ("m1", du(copy))
+    (step,) = disk["Freeable"]
+    shoal(apps, *shlex.split(step["Command"])[1:], "--yes")
+    assert not copy.exists()
+    assert (state_of(apps, "w1") / "volumes/shop_data/_data/a").exists()
+
+
+@pytest.mark.release
+def test_backups_have_their_size_at_the_destination(apps, tmp_path):
+    shoal(apps, "backup", "schedule", "@daily", "--to", str(tmp_path), "--volumes", "shop")
+    disk = eventually(
+        lambda: report(apps, "df"),
+        lambda found: any(backup["Size"]["Bytes"] for backup in found["Backups"]),
+    )
+    stored = du(tmp_path / "volumes/shop_data/data", "--apparent-size")
+    assert named(disk["Apps"])["shop"]["Backups"]["Bytes"] == pytest.approx(stored, rel=0.02)
+    (step,) = (step for step in disk["Freeable"] if "backup" in step["Command"])
+    assert step["Loss"]
+    shoal(apps, *shlex.split(step["Command"])[1:], "--yes")
+    assert "--retention monthly=1" in shoal(apps, "df").stdout
+
+
+@pytest.mark.release
+def test_limited_user_sees_only_the_own_app(apps, tmp_path):
+    user = User(apps, shoal(apps, "token", "create", "--app", "blog").stdout.strip(), tmp_path)
+    eventually(lambda: user.shoal("ps").returncode == 0, bool)
+    for command in ("top", "df"):
+        done = user.shoal(command, "--json")
+        assert (done.returncode, json.loads(done.stdout)["Nodes"]) == (0, [])
+        assert "blog" in done.stdout
+        assert "shop" not in done.stdout
+        assert "not one of your apps" in user.shoal(command, "shop").stderr
+    charts = json.loads(user.send("GET", "/shoal/v1/charts?minutes=60").text)
+    assert {mark["App"] for mark in charts["Deploys"]} == {"blog"}
+    assert "disk" not in charts["Series"]
+
+
+@pytest.mark.release
+def test_hung_node_is_named_and_the_others_are_shown(apps):
+    agent = apps.pids("w1")["agent"]
+    os.kill(agent, signal.SIGSTOP)
+    try:
+        for command in ("top", "df"):
+            done = shoal(apps, command, "--json", status=1)
+            found = json.loads(done.stdout)
+            assert [node["Name"] for node in found["Nodes"]] == ["m1"]
+            assert [gap["Node"] for gap in found["Missing"]] == ["w1"]
+            assert "the figures lack w1" in done.stderr
+    finally:
+        os.kill(agent, signal.SIGCONT)

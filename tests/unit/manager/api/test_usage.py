@@ -1,0 +1,99 @@
+"""The manager's part of `shoal top`, `shoal df` and the disk chart, with made-up agents."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.api import usage
+from shoal.model.api.charts import DISK, ChartQuery, Usage
+from shoal.model.api.routes.shoal_routes import HOST_CHARTS
+from shoal.model.api.routes.usage_routes import HOST_DISK
+from shoal.model.api.usage import Capacity, HostDisk, Size, VolumeSize, total_of
+from shoal.model.volumes.locations import OutdatedCopy, copy_name
+from tests.unit.manager.api.manager_api import WORKER, manager_api
+from tests.unit.manager.api.replicated_cluster import ReplicatedCluster, mount, service
+
+
+@asynccontextmanager
+async def with_worker(tmp_path, answers):
+    """Yield a cluster whose worker answers each route with the result of a function."""
+    router = Router()
+    for route, answer in answers.items():
+
+        async def serve(call, answer=answer):
+            return call.json(answer(call))
+
+        router.bind(route, serve)
+    async with manager_api(tmp_path) as (manager, client), EngineServer(router) as agent:
+        manager.agents.sockets[WORKER] = tmp_path / "w1"
+        await agent.serve_unix(tmp_path / "w1")
+        yield ReplicatedCluster(manager, client)
+
+
+def test_sum_with_an_unknown_part_is_a_lower_bound_and_never_zero():
+    assert total_of([Size(bytes=5), usage.UNKNOWN]) == Size(bytes=5, is_complete=False)
+    assert total_of([Size(), usage.UNKNOWN]) == usage.UNKNOWN
+    assert total_of([]) == Size()
+
+
+@pytest.mark.parametrize("report", ["load", "disk"])
+async def test_old_and_unreachable_agents_are_named(tmp_path, report):
+    async with with_worker(tmp_path, {}) as cluster:
+        found = await cluster.client.get(f"/shoal/v1/usage/{report}")
+    reasons = {gap["Node"]: gap["Reason"] for gap in found["Missing"]}
+    assert (found["Nodes"], sorted(reasons)) == ([], ["m1", "m2", "w1"])
+    assert reasons["w1"] == "it runs an earlier version of Shoal"
+
+
+async def test_only_volumes_that_nothing_needs_get_a_command(tmp_path):
+    def volume(name, state=usage.UNUSED):
+        size = Size(bytes=len(name))
+        return VolumeSize(
+            name=name, state=state, size=size, is_removable=state != usage.REPLICA
+        )
+
+    volumes = (*map(volume, ("left", "moved", "stopped")), volume("uid-data", usage.REPLICA))
+    disk = HostDisk(disk=Capacity(used=1, total=2), volumes=volumes)
+    async with with_worker(tmp_path, {HOST_DISK: lambda _: disk}) as cluster:
+        await cluster.start()
+        await cluster.volume("data")
+        stopped = service(
+            mount("stopped", {}), mount("moved", {}), Mode={"Replicated": {"Replicas": 0}}
+        )
+        await cluster.create(stopped)
+        copy = OutdatedCopy(
+            id=OutdatedCopy.id_for(copy_name(WORKER, "moved")),
+            volume="moved",
+            node_id=WORKER,
+            hostname="w1",
+            service="db",
+            moved_to="m1",
+        )
+        await cluster.put(copy)
+        found = await cluster.client.get("/shoal/v1/usage/disk")
+    states = {volume["Name"]: volume["State"] for volume in found["Volumes"]}
+    assert states == {
+        "data": "replicated",
+        "left": "unused",
+        "moved": "outdated",
+        "stopped": "in use",
+    }
+    assert [(step["Command"], bool(step["Loss"])) for step in found["Freeable"]] == [
+        ("shoal volume rm moved --node w1", True),
+        ("shoal volume rm left --node w1", True),
+    ]
+
+
+@pytest.mark.parametrize("used", [0, 900])
+async def test_disk_chart_has_a_gap_and_a_warning_for_an_old_agent(tmp_path, used):
+    def minutes(call):
+        is_disk = DISK in call.json_query("query", ChartQuery).services
+        return [None, Usage(memory=used if is_disk else 5)]
+
+    async with with_worker(tmp_path, {HOST_CHARTS: minutes}) as cluster:
+        found = await cluster.client.get("/shoal/v1/charts?minutes=2")
+    assert found["Series"]["memory"] == [None, 5]
+    assert found["Series"]["disk"] == [None, used or None]
+    assert any("disk chart lacks w1" in text for text in found["Warnings"]) == (not used)
