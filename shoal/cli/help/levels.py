@@ -1,24 +1,12 @@
 """How prominent each command is in the help. One that is not named here is an everyday one."""
 
-NEXT = (
-    "top",
-    "df",
-    "git",
-    "cp",
-    "open",
-    "promote",
-    "abort",
-    "ingress",
-    "dns",
-    "access",
-    "audit",
-    "import",
-)
+NEXT = ("git", "cp", "forward", "open", "ingress", "dns", "access", "token", "audit", "import")
 """`shoal help` names these in one line."""
 
 RARE = frozenset(
     (
         *("restore", "upgrade", "restart", "install", "uninstall", "host", "export"),
+        *("promote", "abort"),  # a canary's deploy prints them
         *("sandbox", "completion", "dial-stdio"),
         *("access ca", "access oidc"),
         "alerts set",
