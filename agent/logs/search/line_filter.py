@@ -119,7 +119,9 @@ class TaskFilter:
             if trace and (line.offset or continue_trace(trace, text, line.timestamp)):
                 part = "" if rules.search.pattern else "trace"
             elif index in candidates and (level := level_of(text)) in rules.levels:
-                trace = traces[line.stream] = begin_trace(text, line.timestamp, level)
+                trace = begin_trace(text, line.timestamp, level)
+                if rules.search.keeps_traces:
+                    traces[line.stream] = trace
             else:
                 traces.pop(line.stream, None)
                 continue

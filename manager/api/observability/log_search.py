@@ -124,6 +124,8 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         tail=None if tail < 0 else tail,
         skips_archive=not call.flag("archived", default=True),
         owners=None if prefixes else selected_owners(view, call),
+        # COMPAT(peer 0.6): An older client's --tail would keep only the end of a trace.
+        keeps_traces=call.flag("traces", default=tail < 0),
         lines_before=_context_lines(call, "linesbefore"),
         lines_after=_context_lines(call, "linesafter"),
     )

@@ -71,6 +71,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         tail: earlier lines than this many of each task may be left out.
         skips_archive: leave out the tasks whose containers were removed.
         owners: also select these tasks, and the canaries and one-off tasks of `services`.
+        keeps_traces: `level` also selects the lines that continue a line of that level.
         lines_before: how many lines of its task to add before each matching line.
         lines_after: how many to add after it.
     """
@@ -92,8 +93,9 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     whole: bool = False
     tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
     skips_archive: bool = False
-    # COMPAT(peer 0.6): Agents before 0.7 ignore this and the next two.
+    # COMPAT(peer 0.6): Agents before 0.7 ignore this and the next three.
     owners: OwnerSelection | None = None
+    keeps_traces: bool = False
     lines_before: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
     lines_after: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
 

@@ -161,6 +161,7 @@ def _query(
         "task": arguments.task,
         "search": arguments.grep,
         "level": arguments.level,
+        "traces": int(bool(arguments.level)),
         "linesbefore": arguments.lines_before,
         "linesafter": arguments.lines_after,
         "ended": int(only_ended),

@@ -97,7 +97,7 @@ def test_level_keeps_a_trace_among_other_lines(
     for at, text in enumerate([*trace, "listening on port 80", "  GET /cart"]):
         host.log("web.1.a", [err(3 * at, text), out(3 * at + 1, "  indented output")])
         host.log("web.2.b", [err(3 * at + 2, "\tat another replica")])
-    lines = all_lines(host, LogSearch(level="error", after=after, limit=2))
+    lines = all_lines(host, LogSearch(level="error", keeps_traces=True, after=after, limit=2))
     assert [line.text for line in lines] == trace
     assert [line.part for line in lines] == [""] + ["trace"] * (len(trace) - 1)
 
@@ -109,7 +109,8 @@ def test_message_of_several_lines_stays_with_its_frames(tmp_path: Path) -> None:
     )
     others = [out(2, " INFO padded"), out(3, "WARN slow"), out(3, "\tat a.B.slow()")]
     host.log("web.1.a", [*(out(1, text) for text in trace), *others])
-    assert texts(host.page(LogSearch(level="error"), 999)) == trace
+    assert texts(host.page(LogSearch(level="error", keeps_traces=True), 999)) == trace
+    assert texts(host.page(LogSearch(level="error"), 999)) == trace[:1]
 
 
 def test_tail_counts_a_long_trace_once_and_a_follower_continues_it(tmp_path: Path) -> None:
@@ -118,7 +119,9 @@ def test_tail_counts_a_long_trace_once_and_a_follower_continues_it(tmp_path: Pat
     host.log(
         "web.1.a", [out(1, "ERROR earlier"), out(1, "ok"), *map(out, range(2, 9999), trace)]
     )
-    with host.open(LogSearch(level="error", after="0", tail=1, follow=True)) as logs:
+    with host.open(
+        LogSearch(level="error", keeps_traces=True, after="0", tail=1, follow=True)
+    ) as logs:
         lines = [line for page in logs.pages(999) for line in page.lines]
         assert [line.text for line in last_matches(lines, 1, 0)] == trace
         for at, text, is_shown in (
