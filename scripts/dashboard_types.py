@@ -37,6 +37,7 @@ ROOTS = {
         "VolumeChange",
     ),
     "api.apps.review_apps": ("ReviewStatus",),
+    "api.apps.history": ("JobRuns",),
     "api.apps.rollouts": ("RolloutStatus",),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
     "api.usage": ("DiskReport", "LoadReport"),

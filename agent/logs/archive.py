@@ -22,6 +22,7 @@ from agent.logs.archive_layout import OWNER, ArchivedLog, archived_logs, hours, 
 from agent.logs.files import CUT, LOG, OpenLog, rotated_files
 from shoal.common.clock import Clock
 from shoal.model.logs.search import TaskOwner
+from shoal.model.logs.search import ARCHIVE_SECONDS
 
 _log = structlog.get_logger(__name__)
 
@@ -34,7 +35,7 @@ _UNFINISHED = "new"
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """Retention limits; logs are also deleted if free space is below both `free_*` limits."""
 
-    seconds: int = 7 * 24 * 3600
+    seconds: int = ARCHIVE_SECONDS
     size: int = 10**9
     free_fraction: float = 0.05
     free_bytes: int = 10**9

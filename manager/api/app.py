@@ -9,6 +9,7 @@ from functools import partial
 from manager.api.access import AccessHandlers
 from manager.api.alerts import AlertHandlers
 from manager.api.apps.deploys import AppHandlers
+from manager.api.apps.history import HistoryHandlers
 from manager.api.apps.probes import ProbeHandlers
 from manager.api.apps.settings import SettingsHandlers
 from manager.api.audit import AuditHandlers
@@ -51,6 +52,7 @@ def cluster_api(backend: Backend) -> Router:
         PayloadHandlers(backend),
         NetworkHandlers(backend, versions),
         AppHandlers(backend),
+        HistoryHandlers(backend),
         SettingsHandlers(backend),
         AlertHandlers(backend),
         StateHandlers(backend),

@@ -33,6 +33,7 @@ from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks
+from shoal.model.apps.job_history import JobHistory
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.network_demand import NetworkDemand
@@ -96,6 +97,7 @@ from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.states import UpdateState
+from shoal.model.version_failures import VersionFailure
 from shoal.model.volumes.written_volumes import AppImageVolumes
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
@@ -133,7 +135,7 @@ _NOT_LOGGED = (
     *(ScheduledUpdates, RolledBackImages),
     *(RolloutOrder, KeptNetworks),
     *(GitBranch, GitLog, GitRiskIDs),
-    ListeningPorts,
+    *(ListeningPorts, JobHistory, VersionFailure),
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, Migrations, AppRoutes),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""

@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from manager.orchestration.services.cron_jobs import next_run
+from manager.orchestration.tasks.cron_schedules import next_run
 
 SETTLE = timedelta(minutes=5)
 """The delay before a job's first run, so that it does not compete with a deploy."""

@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from manager.apps.history.failures import apps_with_failures
 from manager.apps.history.versions import running_rollout
 from manager.apps.rollout.controller import Rollouts
 from manager.daemon.wiring import ManagerParts
@@ -16,7 +17,7 @@ from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import ScheduledUpdates
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.backups.volume_backups import AppRestore
@@ -26,6 +27,7 @@ from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
+from shoal.model.version_failures import VersionFailure
 
 
 def has_autoscaling(view: View) -> bool:
@@ -132,6 +134,27 @@ def rollouts(m: ManagerParts, c: Context) -> Reconcile:
 def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
     # COMPAT(peer 0.2): A leader before 0.3 ignores stored rollouts.
     return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile_for_old_leader
+
+
+def has_failed_versions(view: View) -> bool:
+    return bool(apps_with_failures(view))
+
+
+def _failed_versions(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.monitoring.failed_versions import FailedVersions
+
+    return FailedVersions(m.operations, c.commit, m.env.agents, m.clock).reconcile
+
+
+FAILED_VERSIONS: Controller[ManagerParts] = Controller(
+    "failed versions",
+    Scope.LEADER,
+    _failed_versions,
+    woken_by=(AppVersion, SpecJournal, VersionFailure),
+    batch_seconds=0.05,
+    needed_if=has_failed_versions,
+    imports=("manager.monitoring.failed_versions",),
+)
 
 
 def has_scheduled_updates(view: View) -> bool:

@@ -224,6 +224,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
     *app_controllers.OF_GIT,
     app_controllers.OF_UPDATES,
+    app_controllers.FAILED_VERSIONS,
     Controller(
         "withheld settings",
         Scope.LEADER,

@@ -35,6 +35,7 @@ from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
+from shoal.model.version_failures import VersionFailure
 
 _log = structlog.get_logger(__name__)
 
@@ -68,7 +69,7 @@ _KINDS: dict[type[StoredObject], str] = {
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
-    *(FirstStarts, Migrations, RolloutOrder, KeptNetworks),
+    *(FirstStarts, Migrations, RolloutOrder, KeptNetworks, VersionFailure),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

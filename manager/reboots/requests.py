@@ -6,7 +6,8 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.operations.lookup import find_node
-from manager.orchestration.services.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.services.cron_jobs import why_no_schedule
+from manager.orchestration.tasks.cron_schedules import next_run
 from manager.state.capabilities import has_capability
 from manager.state.view import View, incarnation_of, machine_of
 from shoal.model.api.reboots import RebootRequest

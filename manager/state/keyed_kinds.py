@@ -35,6 +35,7 @@ from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.files.compose_files import ComposeFiles, app_owner, service_owner
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.image_checks import AppFurtherTags, AppImageChecks, DailyImageCheck
+from shoal.model.apps.job_history import JobHistory
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
@@ -119,6 +120,7 @@ from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
+from shoal.model.version_failures import VersionFailure
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,
@@ -180,6 +182,8 @@ KINDS = (
     Kind(VersionSources, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(AppLedger, Owner.APP, Lifetime.HISTORY),
     Kind(SpecJournal, Owner.APP, Lifetime.HISTORY, is_numbered=True, affects_plans=False),
+    Kind(VersionFailure, Owner.APP, Lifetime.HISTORY, is_numbered=True, affects_plans=False),
+    Kind(JobHistory, Owner.APP, Lifetime.HISTORY, is_numbered=True, affects_plans=False),
     Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
     Kind(PortAddresses, Owner.APP, Lifetime.HISTORY),
     Kind(AppEdits, Owner.APP, Lifetime.HISTORY),

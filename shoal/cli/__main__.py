@@ -62,7 +62,9 @@ GROUPS = {
         Verb(
             "update", "shoal.cli.apps.update", "update an app to the newest images of its tags"
         ),
-        Verb("history", "shoal.cli.apps.history", "list the recent versions of an app"),
+        Verb(
+            "history", "shoal.cli.apps.history", "list an app's versions, or the runs of a job"
+        ),
         Verb("rollback", "shoal.cli.apps.rollback", "roll an app back to an earlier version"),
         Verb(
             "promote",

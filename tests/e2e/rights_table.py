@@ -55,7 +55,7 @@ class World(NamedTuple):
         """Return everything of the other app that a request could change."""
         paths = [f"/{kind}s/{self.victim[kind][0]}" for kind in ("service", "secret", "config")]
         paths += [f"/volumes/{name}" for name in self.victim["volume"]]
-        paths += [f"/shoal/v1/apps/{VICTIM}/{part}" for part in ("history", "settings")]
+        paths += [f"/shoal/v1/apps/{VICTIM}/{part}" for part in ("history", "jobs", "settings")]
         found = [self.cluster.call("m1", path) for path in paths]
         assert all(found), dict(zip(paths, found, strict=True))
         container = self.victim["container"][0]

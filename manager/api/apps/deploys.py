@@ -16,7 +16,6 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.api_views.app import app_status
-from manager.apps.api_views.history import history
 from manager.apps.api_views.rollout import rollout_status
 from manager.apps.commands.removal import AppRemover, removal_wait
 from manager.apps.history.versions import missing_app
@@ -109,11 +108,6 @@ class AppHandlers:
         if not status.services:
             raise missing_app(operations.memory, status.name)
         return call.json(status)
-
-    @handles(shoal_routes.APP_HISTORY)
-    async def history(self, call: Call) -> web.StreamResponse:
-        view = (await self._backend.read(call)).memory
-        return call.json(history(view, call.parts["app"], self._backend.clock.now()))
 
     @handles(shoal_routes.APP_ROLLOUT)
     async def rollout(self, call: Call) -> web.StreamResponse:

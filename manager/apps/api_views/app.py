@@ -46,6 +46,7 @@ from shoal.model.defaults import (
     is_job,
     is_periodic,
     job_schedule,
+    mode_of,
     protocol_of,
 )
 from shoal.model.formats.addresses import host_and_port
@@ -116,6 +117,7 @@ def service_status(
         desired=tasks.desired,
         canary=running_canary(view, service),
         scaling=scaling_status(view, service),
+        mode=mode_of(service.spec).value,
         next_run=planned_run(view, service),
         run_started=run_start(view, service) if is_periodic(service.spec) else None,
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),

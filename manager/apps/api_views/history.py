@@ -1,8 +1,9 @@
 """Builds the API's view of an app's versions. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 
+from manager.apps.history.failures import NO_REASON, failure_of, masked_and_bounded
 from manager.apps.history.history_store import existing_history
 from manager.apps.history.releases import History
 from manager.apps.history.version_backups import kept_backups
@@ -11,7 +12,7 @@ from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.view import View
-from shoal.model.api.apps.deploys import HistoryBackup, HistoryEntry
+from shoal.model.api.apps.deploys import HistoryBackup, HistoryEntry, HistoryFailure
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.defaults import image_of
 from shoal.model.objects import EPOCH
@@ -62,6 +63,27 @@ def history(view: View, app: str, now: datetime = EPOCH) -> list[HistoryEntry]:
             )
         )
     return entries
+
+
+def shown_failures(
+    view: View, app: str, mask: Callable[[str], str], *, is_viewer: bool
+) -> dict[int, HistoryFailure]:
+    """Return why versions have failed, by their numbers."""
+    shown = {}
+    for version in existing_history(view, app).versions:
+        record = failure_of(view, version)
+        if record is None and version.state is VersionState.FAILED:
+            # COMPAT(peer 0.6): A leader before 0.7 stores no record.
+            shown[version.number] = HistoryFailure(summary=NO_REASON)
+        elif record is not None and record.is_from_git and is_viewer:
+            summary = "only deployers and admins may read why a deploy from git has failed"
+            shown[version.number] = HistoryFailure(summary=summary)
+        elif record is not None:
+            record = masked_and_bounded(record, mask)
+            shown[version.number] = HistoryFailure(
+                summary=record.summary, services=record.services
+            )
+    return shown
 
 
 def services_behind(view: View, found: History) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import ServiceStep, refreshed
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.planned_runs import without_repeat
+from manager.apps.rollout.reporting.failure_records import recording_failure
 from manager.apps.rollout.service_stops import deploy_fills_slots, starting_again
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
@@ -238,6 +239,8 @@ class RecordWriter(SpecWriter):
     def _updates(self, rollout: AppRollout) -> Iterator[Change]:
         if not rollout.is_running:
             rollout = replace(rollout, sealed=b"", is_held=False)
+            sealer, now = self._operations.sealer, self._clock.now()
+            yield from recording_failure(self._memory, sealer, rollout, now)
             yield from delete(self._memory, RolloutTimers, self._app)
             yield from delete(self._memory, RolloutOrder, self._app)
         yield Update(replace(rollout, updated_at=self._clock.now()))

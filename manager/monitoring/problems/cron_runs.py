@@ -6,7 +6,8 @@ from itertools import islice, takewhile
 
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
-from manager.orchestration.services.cron_jobs import due_times, run_start
+from manager.orchestration.services.cron_jobs import run_start
+from manager.orchestration.tasks.cron_schedules import due_times
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View
 from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity

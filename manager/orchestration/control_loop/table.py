@@ -20,6 +20,7 @@ from manager.orchestration.allocator import (
 )
 from manager.orchestration.control_loop import (
     cleanup_rules,
+    job_history_rules,
     journal_rules,
     lifecycle_rules,
     member_rules,
@@ -38,6 +39,7 @@ from manager.orchestration.control_loop.failing_keys import (
 )
 from manager.orchestration.control_loop.loop import MAX_GROUPS, Row
 from manager.orchestration.control_loop.wake_rules import single_key
+from manager.orchestration.job_history import recording
 from manager.orchestration.nodes import constraint_enforcer, node_health, shutdowns
 from manager.orchestration.replication import creation, restored, roles, upkeep, user_requests
 from manager.orchestration.restarts import (
@@ -304,6 +306,7 @@ TABLE: tuple[Row, ...] = (
         rebalance.decide,
         UPDATE_MESSAGE,
     ),
+    Row("job histories", job_history_rules.job, job_history_rules.all_jobs, recording.decide),
     Row(
         "reaper",
         cleanup_rules.reaper,

@@ -8,19 +8,19 @@ run time is shown in the service's update status, marked completed so that clien
 Until a cluster from a backup has taken over, no run starts, and none is caught up afterwards.
 """
 
-import re
-from collections.abc import Collection, Iterator
-from datetime import datetime, tzinfo
+from collections.abc import Collection
+from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.orchestration.job_history.recording import recording_start
 from manager.orchestration.services.stopped_services import stop_slots
 from manager.orchestration.tasks.clock_skew import is_before_correction
-from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
+from manager.orchestration.tasks.cron_schedules import next_run, tasks_in_progress
+from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import awaits_reboot
 from manager.state.lifecycle.restores import has_services_stopped_by_restore
 from manager.state.pauses import CRON_JOBS
-from manager.state.serving import is_on_down_node
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
@@ -35,66 +35,13 @@ from shoal.model.validate.spec_errors import invalid
 
 _LONGEST_SCHEDULE = 4096
 """Several times the length of a schedule that lists every value of every field."""
-_LONGEST_ZONE = 64
 _QUOTED = 100
 _WANTED = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
-_ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
-_NICKNAMES = {
-    "@hourly": "0 * * * *",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *",
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-}
-
-
-def next_run(schedule: str, after: datetime) -> datetime | None:
-    """Return when a schedule is due next; None if never again.
-
-    Accepts `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
-    unless the schedule names a time zone. Daylight saving changes work as in Debian's cron.
-
-    Raises:
-        ValueError: the schedule cannot be parsed.
-    """
-    return next(due_times(schedule, after), None)
-
-
-def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
-    """Parse a schedule as `next_run` does, and return all times at which it is due."""
-    from cronsim import CronSim, CronSimError  # imported late: with zoneinfo it takes 300 kB
-
-    with_zone = _ZONE.fullmatch(schedule.strip())
-    zone, text = (
-        (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
-    )
-    # COMPAT(stored 0.5): Before 0.6, a schedule had no limit. Only repetition makes a stored
-    # one very long.
-    fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
-    try:
-        times = CronSim(_NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
-    except CronSimError as error:
-        raise ValueError(str(error)) from error
-    return (due.astimezone(after.tzinfo) for due in times)
-
-
-def _zone(name: str) -> tzinfo:
-    from zoneinfo import ZoneInfo
-
-    # For an unknown name, zoneinfo imports each of its parts as a package, recursively.
-    if len(name) > _LONGEST_ZONE:
-        raise ValueError(f"there is no time zone with over {_LONGEST_ZONE} characters")
-    try:
-        return ZoneInfo(name)
-    except (OSError, KeyError, TypeError, ValueError) as error:
-        raise ValueError(f"there is no time zone {name!r}") from error
 
 
 def run_start(view: View, service: Service) -> datetime | None:
     """Return when a job's run in progress started; None if there is none."""
-    if service.job_status is None or not _tasks_in_progress(view, service):
+    if service.job_status is None or not tasks_in_progress(view, service):
         return None
     return service.job_status.last_execution
 
@@ -103,7 +50,7 @@ def planned_run(view: View, service: Service) -> datetime | None:
     """Return when a cron job starts next; None during a run, a stop or a pause."""
     if not is_periodic(service.spec) or CRON_JOBS.holds(view):
         return None
-    if _tasks_in_progress(view, service) or is_stopped(view, service):
+    if tasks_in_progress(view, service) or is_stopped(view, service):
         return None
     after = _last_end_or_change(view, service, service.updated_at)
     return next_run(job_schedule(service.spec), after)
@@ -164,7 +111,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     if is_stopped(view, service):
         return NOTHING
-    if tasks := _tasks_in_progress(view, service):
+    if tasks := tasks_in_progress(view, service):
         make = TaskMaker(view, service, now, ids)
         if not all(make.is_outdated(task) and _has_found_no_node(task) for task in tasks):
             return NOTHING
@@ -187,7 +134,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     begun = JobStatus(iteration=before.iteration + 1, last_execution=now)
     status = _status("runs as scheduled", now)
     changed = replace(service, job_status=begun, update_status=status, updated_at=now)
-    return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
+    changes = (Update(changed), *recording_start(view, changed, due, now))
+    return Decision(groups=(Group(changes, reason=f"{schedule} is due"),))
 
 
 def giving_up_run(make: TaskMaker, reason: str) -> tuple[Change, ...]:
@@ -198,16 +146,6 @@ def giving_up_run(make: TaskMaker, reason: str) -> tuple[Change, ...]:
     return Update(
         replace(job, job_status=given_up, update_status=None, updated_at=make.now)
     ), *stops
-
-
-def _tasks_in_progress(view: View, service: Service) -> list[Task]:
-    """A global job's task on a down node has no successor, and must not block the others."""
-    return [
-        task
-        for task in view.tasks_of_service(service.id)
-        if task.wanted and not task.ended and task.job_iteration == iteration_of(service)
-        if task.slot or not is_on_down_node(view, task)
-    ]
 
 
 def _has_found_no_node(task: Task) -> bool:

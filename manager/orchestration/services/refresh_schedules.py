@@ -4,13 +4,9 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from itertools import islice, pairwise
 
-from manager.orchestration.services.cron_jobs import (
-    due_times,
-    next_run,
-    why_never_due,
-    why_too_long,
-)
+from manager.orchestration.services.cron_jobs import why_never_due, why_too_long
 from manager.orchestration.tasks.clock_skew import is_before_correction, is_in_future
+from manager.orchestration.tasks.cron_schedules import due_times, next_run
 from shoal.model.apps.versions import app_of
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec

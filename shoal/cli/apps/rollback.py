@@ -1,18 +1,14 @@
 """`shoal rollback`: rolls an app back to an earlier version."""
 
 import argparse
-import re
 
 from msgspec.structs import asdict, replace
 
 from shoal.cli.apps.app_selection import (
     add_app_argument,
     add_optional_app,
-    app_flag,
-    current_app,
-    list_apps,
 )
-from shoal.cli.apps.history import version_number
+from shoal.cli.apps.history import is_version, version_number
 from shoal.cli.apps.json_result import add_json_result
 from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.registry_logins import credentials_for
@@ -69,21 +65,11 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.backup and not arguments.with_data:
         say("shoal rollback: error: --backup needs --with-data")
         return 2
-    if await _is_version(client, arguments):
+    if await is_version(client, arguments):
         arguments.app, arguments.version = None, version_number(arguments.app)
     app = await named_app(client, arguments, arguments.app)
     rollout = RolloutClient(client, app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))
-
-
-async def _is_version(client: Client, arguments: argparse.Namespace) -> bool:
-    """Whether the only argument is a version, as in `shoal rollback 7`. An app's name wins."""
-    if arguments.version or not re.fullmatch(r"[vV]?[1-9][0-9]{0,8}", arguments.app or ""):
-        return False
-    if flag := app_flag(arguments):
-        return bool(flag != arguments.app)
-    is_app = any(app.name == arguments.app for app in await list_apps(client))
-    return not is_app and bool(current_app(arguments))
 
 
 async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> Verdict:

@@ -52,6 +52,8 @@ shoal outdated --daily on
 shoal update wiki
 shoal update wiki/web --dry-run
 shoal history shop
+shoal history shop 7
+shoal history shop/nightly
 shoal rollback shop
 shoal rollback shop 7
 shoal rollback shop --with-data

@@ -19,6 +19,8 @@ MAX_PAGE_CHARACTERS = 256 << 10
 MAX_CONTEXT = 1000
 _UNCUT_NAME = 40
 """The name of a canary or a one-off task starts with at least this much of its service's."""
+ARCHIVE_SECONDS = 7 * 24 * 3600
+"""How long a node keeps the log of a task after its container was removed."""
 
 Level = Literal["", "trace", "debug", "info", "warn", "error", "fatal"]
 LEVELS: tuple[Level, ...] = get_args(Level)

@@ -235,6 +235,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
         scaling: set if it has `x-shoal-scale`.
         next_run: when a cron job starts next; not set during a run.
         run_started: when the run of a cron job started, while it is in progress.
+        mode: `replicated`, `global`, `replicated-job` or `global-job`.
     """
 
     name: str
@@ -252,6 +253,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
     scaling: ScalingStatus | None = None
     next_run: datetime | None = None
     run_started: datetime | None = None
+    mode: str = ""
     activity: str = ""
 
 
@@ -401,6 +403,17 @@ class HistoryBackup(SwarmJSON, frozen=True, kw_only=True):
     kept_until: datetime
 
 
+class HistoryFailure(SwarmJSON, frozen=True, kw_only=True):
+    """Why a version has failed. Stored values are masked.
+
+    Attributes:
+        services: the first that have failed, each with the last lines of a task.
+    """
+
+    summary: str
+    services: tuple[ServiceFailure, ...] = ()
+
+
 class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     """A version of an app.
 
@@ -416,6 +429,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         person: who made it: a user or token, or `USER@NODE` at the socket. May be unknown.
         commit: of the deploy, or of the version whose images it keeps or restores.
         backups: those to which `shoal rollback --with-data` can return, oldest first.
+        failure: set if it has failed, or if its deploy has stopped with an error.
     """
 
     version: int
@@ -431,4 +445,5 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     commit: Commit | None = None
     release: int = 0
     backups: tuple[HistoryBackup, ...] = ()
+    failure: HistoryFailure | None = None
     behind: tuple[str, ...] = ()

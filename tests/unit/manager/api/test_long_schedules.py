@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from manager.backup.settings.schedule import set_schedule
 from manager.operations.services import ServiceUpdate, changed_service
-from manager.orchestration.services.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.services.cron_jobs import why_no_schedule
 from manager.orchestration.services.refresh_schedules import why_no_refresh
+from manager.orchestration.tasks.cron_schedules import next_run
 from manager.store.encryption import Sealer
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import UPDATE_SCHEDULE

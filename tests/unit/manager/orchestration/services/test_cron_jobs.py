@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import service_status
 from manager.operations.services import ServiceUpdate, changed_service
-from manager.orchestration.services.cron_jobs import check_schedule, next_run
+from manager.orchestration.services.cron_jobs import check_schedule
+from manager.orchestration.tasks.cron_schedules import next_run
 from manager.orchestration.tasks.readiness import readiness_of
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.backups.take_over import PENDING, PendingTakeOver

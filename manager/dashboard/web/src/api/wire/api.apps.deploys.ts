@@ -71,6 +71,7 @@ export interface ServiceStatus {
   Scaling?: ScalingStatus | null;
   NextRun?: string | null;
   RunStarted?: string | null;
+  Mode?: string;
   Activity?: string;
 }
 
@@ -163,6 +164,7 @@ export interface HistoryEntry {
   Commit?: Commit | null;
   Release?: number;
   Backups?: HistoryBackup[];
+  Failure?: HistoryFailure | null;
   Behind?: string[];
 }
 
@@ -178,4 +180,9 @@ export interface HistoryBackup {
   Before: number;
   TakenAt: string;
   KeptUntil: string;
+}
+
+export interface HistoryFailure {
+  Summary: string;
+  Services?: ServiceFailure[];
 }

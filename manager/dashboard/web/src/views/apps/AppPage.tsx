@@ -4,8 +4,9 @@ import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import type { ServiceRow } from "@/api/wire/api.live_state";
-import { link } from "@/router";
+import { link, useQuery } from "@/router";
 import { lazy, Page, Tabs } from "@/ui";
+import { AppJobs, RunsOfJob } from "@/views/history/JobRuns";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { AppRollout } from "@/views/releases/AppRollout";
 import { Canaries } from "@/views/releases/Canaries";
@@ -29,6 +30,7 @@ const Backups = lazy(() => import("@/views/backups/AppBackups"));
 export function AppPage({ tab, ...app }: App & { tab: string }) {
   const { name, services } = app;
   const parent = parentOf(useLive().git, name);
+  const [job] = useQuery("job");
   const home = link("stacks", name);
   const own = {
     environment: "Environment",
@@ -40,9 +42,10 @@ export function AppPage({ tab, ...app }: App & { tab: string }) {
   const tabs = services.length ? tabsAfter("Services", own) : { "": "Summary", environment: "Environment" };
   return (
     <Page title={name} parents={parents} status={<AppState {...app} />} actions={<AppActions {...app} />}>
-      <Tabs base={home} tabs={tabs} current={tab} />
+      <Tabs base={home} tabs={tabs} current={tab === "jobs" ? "" : tab} />
 
       {tab === "" && <Summary {...app} />}
+      {tab === "jobs" && <RunsOfJob app={name} name={job} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
       {tab === "environment" && <Environment {...app} />}
@@ -80,6 +83,7 @@ function Summary({ name, services }: App) {
         />
       ))}
       <ServiceTable services={services} action={hasRole("deployer") ? scale : undefined} />
+      <AppJobs app={name} />
       {services.map((service) => (
         <Autoscaling
           key={service.ID}

@@ -6,6 +6,7 @@ import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
 import { ActionButton, Ago, Card, Facts, Notice, Page, Tabs } from "@/ui";
+import { RunsOfJob } from "@/views/history/JobRuns";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { Canaries } from "@/views/releases/Canaries";
 import { ChangeButton } from "@/views/spec/progress";
@@ -84,6 +85,7 @@ function Summary({ service }: { service: ServiceRow }) {
         <Facts facts={facts} />
         <TaskMap tasks={own} />
       </Card>
+      {service.App && service.Mode.endsWith("job") && <RunsOfJob app={service.App} name={service.Name} isOptional />}
       <Autoscaling service={service} title="Autoscaling" />
       <TaskTable tasks={own} />
     </>

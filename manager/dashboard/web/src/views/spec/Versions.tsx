@@ -9,6 +9,7 @@ import type { Preview, SpecVersion } from "@/api/wire/api.apps.services";
 import { imageName } from "@/format";
 import { link, navigate, takeQuery, useQuery } from "@/router";
 import { ActionButton, Ago, Badge, type Column, Loaded, Table, toast } from "@/ui";
+import { VersionFailures } from "@/views/history/VersionFailures";
 import { Review } from "./Review";
 
 export function AppVersions({ app }: { app: string }) {
@@ -34,6 +35,7 @@ export function AppVersions({ app }: { app: string }) {
   ];
   if (!history.data?.some(({ Commit }) => Commit)) columns.shift();
   return (
+    <>
     <Versions
       name={app}
       route={route}
@@ -42,6 +44,8 @@ export function AppVersions({ app }: { app: string }) {
       columns={columns}
       hasDefault
     />
+    <VersionFailures entries={history.data ?? []} />
+    </>
   );
 }
 

@@ -1,0 +1,61 @@
+"""`/shoal/v1/apps/{app}/history` and `…/jobs`: an app's versions, and the runs of its jobs."""
+
+from collections.abc import Callable
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api.backend import Backend
+from manager.apps.api_views.history import history, shown_failures
+from manager.apps.api_views.job_runs import job_names, job_runs
+from manager.apps.history.versions import missing_app, stored_versions
+from manager.operations.operations import Operations
+from shoal.common.aio.pacing import paced
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import current_caller
+from shoal.common.engine_http.router import handles
+from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.names import service_name
+from shoal.model.errors import NotFound
+
+
+class HistoryHandlers:
+    """Both mask again when they read, because a value may have been stored since."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    @handles(shoal_routes.APP_HISTORY)
+    async def versions(self, call: Call) -> web.StreamResponse:
+        operations, app = await self._backend.read(call), call.parts["app"]
+        view, is_viewer = operations.memory, current_caller().is_viewer
+        entries = history(view, app, self._backend.clock.now())
+        if all(entry.state in ("deployed", "partial") for entry in entries):
+            return call.json(entries)
+        failures = shown_failures(view, app, _mask(operations, app), is_viewer=is_viewer)
+        return call.json([replace(one, failure=failures.get(one.version)) for one in entries])
+
+    @handles(shoal_routes.APP_JOBS)
+    async def jobs(self, call: Call) -> web.StreamResponse:
+        operations, app = await self._backend.read(call), call.parts["app"]
+        view, wanted = operations.memory, call.text("job")
+        if not (view.services_of_app(app) or stored_versions(view, app)):
+            raise missing_app(view, app)
+        if not (names := job_names(view, app)) and not wanted:
+            return call.json([])
+        if wanted not in names:
+            wanted = {service_name(app, name): name for name in names}.get(wanted, wanted)
+        if wanted and wanted not in names:
+            known = f", only {', '.join(names)}" if names else ""
+            raise NotFound(f"app {app} has no job {wanted!r}{known}")
+        now, mask = self._backend.clock.now(), _mask(operations, app)
+        jobs = paced([wanted] if wanted else names)
+        return call.json([job_runs(view, app, job, now, mask) async for job in jobs])
+
+
+def _mask(operations: Operations, app: str) -> Callable[[str], str]:
+    from manager.apps.message_masking import StoredValues  # not needed by an idle manager
+
+    view = operations.memory
+    specs = (spec for one in stored_versions(view, app) for spec in one.services.values())
+    return StoredValues(view, operations.sealer, [app], specs).masked

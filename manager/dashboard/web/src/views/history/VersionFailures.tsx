@@ -1,0 +1,28 @@
+// Why versions of an app have failed, with the last lines of their tasks.
+import type { HistoryEntry } from "@/api/wire/api.apps.deploys";
+import { sentence } from "@/format";
+import { Card, withCode } from "@/ui";
+import "./history.css";
+
+export function VersionFailures({ entries }: { entries: HistoryEntry[] }) {
+  return entries.toReversed().map(
+    ({ Version, Failure }) =>
+      Failure && (
+        <Card key={Version} title={`Why version ${Version} failed`} about={withCode(sentence(Failure.Summary))}>
+          {Failure.Services?.map(({ Service, Node, Message, Outcome, LogLines }) => (
+            <div key={Service} class="column failure">
+              <p>
+                <strong>{Node ? `${Service} on ${Node}` : Service}</strong>: {Message}
+              </p>
+              {LogLines?.length ? (
+                <figure aria-label={`Last log lines of ${Service}`}>
+                  <pre tabIndex={0}>{LogLines.join("\n")}</pre>
+                </figure>
+              ) : null}
+              {Outcome && <p class="muted">{Outcome}</p>}
+            </div>
+          ))}
+        </Card>
+      ),
+  );
+}
