@@ -140,17 +140,23 @@ def has_failed_versions(view: View) -> bool:
     return bool(apps_with_failures(view))
 
 
+def affects_failed_versions(event: Event, view: View) -> bool:
+    return bool(apps_with_failures(view, only=event.object.id.split("/")[1]))
+
+
 def _failed_versions(m: ManagerParts, c: Context) -> Reconcile:
     from manager.monitoring.failed_versions import FailedVersions
 
-    return FailedVersions(m.operations, c.commit, m.env.agents, m.clock).reconcile
+    return FailedVersions(m.operations, c, m.env.agents, m.clock).reconcile
 
 
 FAILED_VERSIONS: Controller[ManagerParts] = Controller(
     "failed versions",
     Scope.LEADER,
     _failed_versions,
-    woken_by=(AppVersion, SpecJournal, VersionFailure),
+    woken_by=(AppVersion, AppRollout, SpecJournal, VersionFailure),
+    only_if=affects_failed_versions,
+    collects_events=True,
     batch_seconds=0.05,
     needed_if=has_failed_versions,
     imports=("manager.monitoring.failed_versions",),

@@ -24,10 +24,11 @@ from manager.apps.history.versions import running_rollout
 from manager.apps.message_masking import StoredValues
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.operations.operations import Operations
+from manager.orchestration.controller_runner import Context
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.keyed_changes import put
 from manager.state.view import View, creation_order
-from manager.store.commit import Commit
+from shoal.common.aio.pacing import paced
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.apps.versions import AppVersion, VersionState, short_name
@@ -46,21 +47,27 @@ class FailedVersions:
     """Runs on the leader."""
 
     def __init__(
-        self, operations: Operations, commit: Commit, agents: AgentConnector, clock: Clock
+        self, operations: Operations, context: Context, agents: AgentConnector, clock: Clock
     ) -> None:
         self._view = operations.memory
         self._sealer = operations.sealer
-        self._commit = commit
+        self._commit = context.commit
+        self._events = context.events
         self._clock = clock
         self._outputs = TaskOutputs(agents, eager=False)
+        self._apps = set(apps_with_failures(self._view))
+        """Those that may have work: reading an app's history takes milliseconds."""
 
     async def reconcile(self) -> float | None:
         view = self._view
-        changes = [change for app in apps_with_failures(view) for change in self._upkeep(app)]
+        self._apps |= {event.object.id.split("/")[1] for event in self._events}
+        self._events.clear()
+        apps = [app for app in sorted(self._apps) if apps_with_failures(view, only=app)]
+        changes = [change async for app in paced(apps) for change in self._upkeep(app)]
         await self._commit.write_each("failed versions", changes)
         awaiting = [
             (version, record, [_witness(view, version, one) for one in record.services])
-            for app in apps_with_failures(view)
+            for app in apps
             if any(record.awaits_lines for record in view.all_keyed(VersionFailure, app))
             for version in read_history(view, app).versions
             if (record := failure_of(view, version)) is not None and record.awaits_lines
@@ -68,7 +75,8 @@ class FailedVersions:
         await self._outputs.fetch([task for *_, tasks in awaiting for task in tasks if task])
         completed = filter(None, (self._with_lines(*each) for each in awaiting))
         await self._commit.write_each("last lines of failed versions", map(Update, completed))
-        return _RETRY_SECONDS if awaiting or changes else None
+        self._apps = set(apps) if awaiting or changes else set()
+        return _RETRY_SECONDS if self._apps else None
 
     def _upkeep(self, app: str) -> Iterator[Change]:
         view, history = self._view, read_history(self._view, app)

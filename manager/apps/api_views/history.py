@@ -69,8 +69,11 @@ def shown_failures(
     view: View, app: str, mask: Callable[[str], str], *, is_viewer: bool
 ) -> dict[int, HistoryFailure]:
     """Return why versions have failed, by their numbers."""
-    shown = {}
+    shown, rollout = {}, running_rollout(view, app)
     for version in existing_history(view, app).versions:
+        is_resumed = rollout is not None and rollout.app_version == version.number
+        if is_resumed and version.state is not VersionState.FAILED:
+            continue
         record = failure_of(view, version)
         if record is None and version.state is VersionState.FAILED:
             # COMPAT(peer 0.6): A leader before 0.7 stores no record.

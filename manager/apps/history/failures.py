@@ -22,15 +22,17 @@ LINES_BYTES = 4000
 """Of one service's last lines."""
 
 
-def apps_with_failures(view: View) -> list[str]:
+def apps_with_failures(view: View, only: str = "") -> list[str]:
     """Return the apps that may have a failed version, or have a record of one."""
     journals = (
         journal
-        for journal in view.all_keyed(SpecJournal)
+        for journal in view.all_keyed(SpecJournal, only)
         if any(entry.outcome is Outcome.FAILED for entry in journal.entries)
     )
-    versions = (one for one in view.all_keyed(AppVersion) if one.state is VersionState.FAILED)
-    records = (*journals, *versions, *view.all_keyed(VersionFailure))
+    versions = (
+        one for one in view.all_keyed(AppVersion, only) if one.state is VersionState.FAILED
+    )
+    records = (*journals, *versions, *view.all_keyed(VersionFailure, only))
     return sorted({record.id.split("/")[1] for record in records})
 
 

@@ -94,7 +94,6 @@ def test_runs_and_failed_versions_outlast_their_tasks(
             dashboard.go(page)
             expect(dashboard.main).to_contain_text(text)
             assert not dashboard.overflows()
-        # SHOTS
     finally:
         dashboard.expect_errors(GONE)
         remove_if_present(cluster, workloads, "orders")

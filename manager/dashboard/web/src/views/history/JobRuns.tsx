@@ -35,7 +35,10 @@ export function AppJobs({ app }: { app: string }) {
   const jobs = useJobs(app);
   if (jobs.isMissing || (!jobs.error && !jobs.data?.length)) return null;
   const columns: Column<JobRuns>[] = [
-    { title: "Job", cell: ({ Job }) => <a href={`${link("stacks", app, "jobs")}?job=${encodeURIComponent(Job)}`}>{Job}</a> },
+    {
+      title: "Job",
+      cell: ({ Job }) => <a href={`${link("stacks", app, "jobs")}?job=${encodeURIComponent(Job)}`}>{Job}</a>,
+    },
     { title: "Last run", cell: (job) => <LastRun runs={job.Runs} /> },
     { title: "Next run", cell: (job) => <NextRun job={job} /> },
   ];

@@ -8,7 +8,11 @@ export function VersionFailures({ entries }: { entries: HistoryEntry[] }) {
   return entries.toReversed().map(
     ({ Version, Failure }) =>
       Failure && (
-        <Card key={Version} title={`Why version ${Version} failed`} about={withCode(sentence(Failure.Summary))}>
+        <Card
+          key={Version}
+          title={`Why version ${Version} failed`}
+          about={withCode(sentence(Failure.Summary))}
+        >
           {Failure.Services?.map(({ Service, Node, Message, Outcome, LogLines }) => (
             <div key={Service} class="column failure">
               <p>

@@ -85,7 +85,9 @@ function Summary({ service }: { service: ServiceRow }) {
         <Facts facts={facts} />
         <TaskMap tasks={own} />
       </Card>
-      {service.App && service.Mode.endsWith("job") && <RunsOfJob app={service.App} name={service.Name} isOptional />}
+      {service.App && service.Mode.endsWith("job") && (
+        <RunsOfJob app={service.App} name={service.Name} isOptional />
+      )}
       <Autoscaling service={service} title="Autoscaling" />
       <TaskTable tasks={own} />
     </>

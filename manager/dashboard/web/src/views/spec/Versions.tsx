@@ -36,15 +36,15 @@ export function AppVersions({ app }: { app: string }) {
   if (!history.data?.some(({ Commit }) => Commit)) columns.shift();
   return (
     <>
-    <Versions
-      name={app}
-      route={route}
-      home={link("stacks", app)}
-      history={history}
-      columns={columns}
-      hasDefault
-    />
-    <VersionFailures entries={history.data ?? []} />
+      <Versions
+        name={app}
+        route={route}
+        home={link("stacks", app)}
+        history={history}
+        columns={columns}
+        hasDefault
+      />
+      <VersionFailures entries={history.data ?? []} />
     </>
   );
 }
