@@ -21,8 +21,7 @@ from agent.disk.tree_removal import remove_path, remove_tree
 from agent.logs.archive_layout import OWNER, ArchivedLog, archived_logs, hours, logs_of_hour
 from agent.logs.files import CUT, LOG, OpenLog, rotated_files
 from shoal.common.clock import Clock
-from shoal.model.logs.search import TaskOwner
-from shoal.model.logs.search import ARCHIVE_SECONDS
+from shoal.model.logs.search import ARCHIVE_SECONDS, TaskOwner
 
 _log = structlog.get_logger(__name__)
 

@@ -12,6 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard, shoal
 from tests.e2e.dashboard.test_apps import GONE, remove_if_present
 from tests.e2e.dashboard.workloads import Workloads
+from tests.e2e.limited_user import User
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
@@ -71,9 +72,12 @@ def test_runs_and_failed_versions_outlast_their_tasks(
         assert cluster.run("m1", "inspect", task["TaskID"]).returncode != 0
         assert "nightly.1 " in shoal(cluster, "ps", "--all", "orders")
         assert "-01-01 03:00:00 UTC" in shoal(cluster, "history", "orders/nightly")
+        owner = User(cluster, shoal(cluster, "token", "create", "--app", "orders"), tmp_path)
+        assert "shoal run" in owner.shoal("history", "orders/nightly").stdout
         for each in (task, *last["Tasks"]):
-            log = shoal(cluster, "logs", "orders/nightly", "--task", each["TaskID"])
+            log = owner.shoal("logs", "orders/nightly", "--task", each["TaskID"]).stdout
             assert log.count("report of") == 1
+        shoal(cluster, "token", "rm", "orders-ci")
         why = eventually(lambda: shoal(cluster, "history", "orders", "3"), lambda t: "|" in t)
         assert "exited with status 7" in why
         assert "  | login ${TOKEN} refusedDeployed\n" in why

@@ -64,7 +64,13 @@ export function RunsOfJob({ app, name, isOptional }: { app: string; name: string
             title={`Runs of ${job.Job}`}
             about={
               <>
-                Next run: <NextRun job={job} /> {job.Schedule && <code>{job.Schedule}</code>}
+                Next run: <NextRun job={job} />
+                {job.Schedule && (
+                  <>
+                    <br />
+                    Schedule: <code>{job.Schedule}</code>
+                  </>
+                )}
               </>
             }
           >
@@ -86,7 +92,7 @@ function NextRun({ job: { NextRun, NoNextRun } }: { job: JobRuns }) {
   if (!NextRun) return <span class="muted">{withCode(NoNextRun)}</span>;
   return (
     <>
-      {dateAndTime(NextRun)} (<Ago time={NextRun} />)
+      <Ago time={NextRun} /> <span class="muted next-time">at {dateAndTime(NextRun)}</span>
     </>
   );
 }
@@ -154,7 +160,7 @@ function TaskLine({ task, isAlone }: { task: JobRunTask; isAlone: boolean }) {
     Node ? `${Name} on ${Node}` : Name,
     !isAlone && task.State,
     !isAlone && took(task),
-    ExitCode !== null && `exit code ${ExitCode}`,
+    ExitCode !== null && `exit\u00a0code\u00a0${ExitCode}`,
   ];
   return (
     <div>

@@ -11,7 +11,7 @@ export function VersionFailures({ entries }: { entries: HistoryEntry[] }) {
         <Card
           key={Version}
           title={`Why version ${Version} failed`}
-          about={withCode(sentence(Failure.Summary))}
+          about={Failure.Services?.length !== 1 && withCode(sentence(Failure.Summary))}
         >
           {Failure.Services?.map(({ Service, Node, Message, Outcome, LogLines }) => (
             <div key={Service} class="column failure">

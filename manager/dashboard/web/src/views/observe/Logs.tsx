@@ -19,7 +19,7 @@ const LEVELS: Option[] = [
 ];
 const TYPING_MS = 400;
 
-export default function Logs(page: Scope) {
+export default function Logs({ empty = "No logs yet.", ...page }: Scope & { empty?: string }) {
   const [search, setSearch] = useQuery("q");
   const [level, setLevel] = useQuery("level");
   const [matchCase, setMatchCase] = useQuery("case");
@@ -90,7 +90,7 @@ export default function Logs(page: Scope) {
         at={at}
         clicked={clicked}
         onJump={showAround}
-        empty={search || level ? "No matching lines." : "No logs yet."}
+        empty={search || level ? "No matching lines." : empty}
       />
       {asking && <JumpDialog at={at} onJump={setAt} onClose={() => setAsking(false)} />}
     </div>
