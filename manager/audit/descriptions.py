@@ -93,11 +93,10 @@ from shoal.model.objects import (
 from shoal.model.problems.alerts import AlertSilence
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.states import UpdateState
-from shoal.model.version_failures import VersionFailure
 from shoal.model.volumes.written_volumes import AppImageVolumes
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})

@@ -26,8 +26,7 @@ from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout
-from shoal.model.version_failures import VersionFailure
+from shoal.model.rollouts import AppRollout, VersionFailure
 
 
 def has_autoscaling(view: View) -> bool:

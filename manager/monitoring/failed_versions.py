@@ -35,8 +35,8 @@ from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
+from shoal.model.rollouts import VersionFailure
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.version_failures import VersionFailure
 
 _RETRY_SECONDS = 2.0
 _PATIENCE = timedelta(minutes=1)

@@ -34,8 +34,7 @@ from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
-from shoal.model.version_failures import VersionFailure
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
 
 _log = structlog.get_logger(__name__)
 

@@ -114,13 +114,12 @@ from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.version_failures import VersionFailure
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,

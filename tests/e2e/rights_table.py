@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from shoal.model.api.routes import docker_routes, git_routes, shoal_routes
+from shoal.model.api.routes import docker_routes, git_routes, history_routes, shoal_routes
 from shoal.model.api.routes.route import ADMIN, Route, Scope
 from shoal.model.api.routes.table import ROUTES
 from tests.badinput.routes import CLUSTER, HOST
@@ -158,7 +158,7 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
         else:
             is_filtered = route.app_scope in (Scope.OPEN, Scope.LIST, Scope.HANDLER)
             yield from ((row(route, name), None if is_filtered else 404) for name in names)
-    history = world.cluster.call("m1", shoal_routes.APP_HISTORY.path(app=OWN))
+    history = world.cluster.call("m1", history_routes.APP_HISTORY.path(app=OWN))
     newest = max(entry["Version"] for entry in history)
     # These change the own app, and at last remove it.
     for route in sorted(usable, key=lambda r: (r.method != "GET", r.method == "DELETE")):

@@ -14,7 +14,7 @@ from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
-from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes import history_routes
 from shoal.model.apps.names import service_name
 from shoal.model.errors import NotFound
 
@@ -25,7 +25,7 @@ class HistoryHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    @handles(shoal_routes.APP_HISTORY)
+    @handles(history_routes.APP_HISTORY)
     async def versions(self, call: Call) -> web.StreamResponse:
         operations, app = await self._backend.read(call), call.parts["app"]
         view, is_viewer = operations.memory, current_caller().is_viewer
@@ -35,7 +35,7 @@ class HistoryHandlers:
         failures = shown_failures(view, app, _mask(operations, app), is_viewer=is_viewer)
         return call.json([replace(one, failure=failures.get(one.version)) for one in entries])
 
-    @handles(shoal_routes.APP_JOBS)
+    @handles(history_routes.APP_JOBS)
     async def jobs(self, call: Call) -> web.StreamResponse:
         operations, app = await self._backend.read(call), call.parts["app"]
         view, wanted = operations.memory, call.text("job")

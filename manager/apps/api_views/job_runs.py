@@ -70,7 +70,7 @@ def _entry(view: View, job: str, run: JobRun, now: datetime, mask: Mask) -> JobR
         started_at=run.began_at,
         ended_at=run.ended_at,
         times=run.times,
-        reason="; ".join(filter(None, (_span(run), run.reason, _retries(run)))),
+        reason="; ".join(filter(None, (_span(run), run.reason, _about_tasks(run)))),
         tasks=tasks,
     )
 
@@ -83,7 +83,9 @@ def _span(run: JobRun) -> str:
     return ""
 
 
-def _retries(run: JobRun) -> str:
+def _about_tasks(run: JobRun) -> str:
+    if run.number and not run.tasks:
+        return "no task was created: the job was stopped, or no node suited it"
     if run.has_more_tasks:
         return f"only {len(run.tasks)} of its tasks are listed"
     retries = len(run.tasks) - len({task.slot or task.node_id for task in run.tasks})

@@ -13,7 +13,7 @@ from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.formats.wording import first_names
 from shoal.model.git.sources import TOKEN_PREFIX
 from shoal.model.objects import EPOCH
-from shoal.model.version_failures import VersionFailure
+from shoal.model.rollouts import VersionFailure
 
 NO_REASON = "no reason was recorded"
 KEPT_SERVICES = 5

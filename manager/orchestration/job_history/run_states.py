@@ -34,7 +34,8 @@ def updated_run(view: View, run: JobRun) -> JobRun:
         return run
     tasks = _merged_tasks(view, service, run)
     if not tasks:
-        return _without_tasks(view, service, run)
+        may_start = service and is_current(service, run) and not is_stopped(view, service)
+        return replace(run, state=RunState.WAITING if may_start else RunState.SKIPPED)
     last_of_slots = {task.slot or task.node_id: task for task in tasks}.values()
     state = min((task.state for task in last_of_slots), key=_WORST_FIRST.index)
     ends = [task.ended_at for task in tasks if task.ended_at is not None]
@@ -44,25 +45,9 @@ def updated_run(view: View, run: JobRun) -> JobRun:
         run,
         state=state,
         ended_at=None if state.is_open else max(ends, default=None),
-        reason=run.reason if run.tasks or run.reason not in _NO_TASK else "",
         tasks=tuple(task for task in tasks if task.id in kept_ids),
         has_more_tasks=run.has_more_tasks or len(tasks) > KEPT_TASKS,
     )
-
-
-_STOPPED, _NO_NODE, _NOT_STARTED = _NO_TASK = (
-    "the job was stopped",
-    "it has no task, because no node suits it or it has no replicas",
-    "it got no task",
-)
-
-
-def _without_tasks(view: View, service: Service | None, run: JobRun) -> JobRun:
-    if service is None or not is_current(service, run):
-        return replace(run, state=RunState.SKIPPED, reason=_NOT_STARTED)
-    if is_stopped(view, service):
-        return replace(run, state=RunState.SKIPPED, reason=_STOPPED)
-    return replace(run, state=RunState.WAITING, reason=run.reason or _NO_NODE)
 
 
 def _merged_tasks(view: View, service: Service | None, run: JobRun) -> Sequence[RunTask]:

@@ -18,7 +18,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
 from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure
 from shoal.model.api.apps.history import JobRuns
-from shoal.model.api.routes.shoal_routes import APP_HISTORY, APP_JOBS
+from shoal.model.api.routes.history_routes import APP_HISTORY, APP_JOBS
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import Commit
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied

@@ -26,10 +26,10 @@ from shoal.model.api.apps.deploys import (
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.routes.history_routes import APP_HISTORY
 from shoal.model.api.routes.shoal_routes import (
     APP_DATA_ROLLBACK,
     APP_DATA_ROLLBACK_PLAN,
-    APP_HISTORY,
 )
 
 

@@ -5,7 +5,6 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.history.failures import failed_services, masked_and_bounded, new_failure
-from manager.apps.history.git_deploys import is_from_git
 from manager.apps.message_masking import StoredValues
 from manager.state.keyed_changes import put
 from manager.state.view import View
@@ -33,6 +32,5 @@ def recording_failure(
     ]
     summary = failed_services(services) if services else result.summary
     record = new_failure(view, version, summary, services, now)
-    record = replace(record, is_from_git=record.is_from_git or is_from_git(rollout.caller))
     values = StoredValues(view, sealer, [rollout.app], version.services.values())
     return (put(view, masked_and_bounded(record, values.masked)),)

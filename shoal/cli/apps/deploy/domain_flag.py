@@ -14,7 +14,8 @@ from shoal.cli.build.planning import exposes_port
 from shoal.cli.client.api import Client, Query
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps.deploys import HistoryEntry
-from shoal.model.api.routes.shoal_routes import APP_HISTORY, APP_INSPECT
+from shoal.model.api.routes.history_routes import APP_HISTORY
+from shoal.model.api.routes.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY, with_flag_domain

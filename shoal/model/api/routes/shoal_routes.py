@@ -25,10 +25,6 @@ APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True, scope=Scope.HANDL
 """List apps."""
 APP_INSPECT = Route("GET", "/shoal/v1/apps/{app}", VIEWER, stream=True)
 """Inspect an app."""
-APP_HISTORY = Route("GET", "/shoal/v1/apps/{app}/history", VIEWER, stream=True)
-"""List an app's versions."""
-APP_JOBS = Route("GET", "/shoal/v1/apps/{app}/jobs", VIEWER)
-"""List an app's jobs with their runs; with `job`, only that one."""
 APP_ROLLOUT = Route("GET", "/shoal/v1/apps/{app}/rollout", VIEWER)
 """Show the rollout."""
 APP_BINDS = Route("POST", "/shoal/v1/apps/{app}/binds", DEPLOYER, stream=True)

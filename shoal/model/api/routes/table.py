@@ -1,9 +1,15 @@
 """All declared routes, for code that checks a request which another program will handle."""
 
-from shoal.model.api.routes import docker_routes, git_routes, shoal_routes, usage_routes
+from shoal.model.api.routes import (
+    docker_routes,
+    git_routes,
+    history_routes,
+    shoal_routes,
+    usage_routes,
+)
 from shoal.model.api.routes.route import ADMIN, Route, RouteIndex
 
-ROUTE_MODULES = (docker_routes, shoal_routes, git_routes, usage_routes)
+ROUTE_MODULES = (docker_routes, shoal_routes, history_routes, git_routes, usage_routes)
 ROUTES = RouteIndex(
     route
     for module in ROUTE_MODULES

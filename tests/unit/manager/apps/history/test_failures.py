@@ -11,12 +11,12 @@ from manager.apps.history.failures import masked_and_bounded
 from manager.apps.rollout.reporting.failure_records import recording_failure
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.task_outputs import TaskOutputs
-from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.deploys import ServiceFailure
+from shoal.model.apps.records import VersionNote
+from shoal.model.changes import Update
 from shoal.model.objects import ContainerStatus, TaskStatus
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, VersionFailure
 from shoal.model.states import TaskState
-from shoal.model.version_failures import VersionFailure
 from tests.unit.manager.apps.app_cluster import APP, EXIT, project, simulated
 
 CRASH = TaskStatus(
@@ -94,8 +94,9 @@ async def test_cron_job_that_fails_after_its_deploy_gives_its_version_a_reason(c
 async def test_viewer_reads_nothing_of_a_deploy_from_git(cluster):
     await deploy_crash(cluster)
     assert failures(cluster, is_viewer=True)[2].services
-    caller = Caller(kind=CallerKind.PERSON, name=f"git:{APP}", role=f"deployer of {APP}")
-    rollout = replace(cluster.memory.keyed(AppRollout, APP), caller=caller)
+    note = cluster.memory.keyed(VersionNote, f"{APP}/2")
+    await cluster.manager.write(Update(replace(note, person=f"git:{APP}")))
+    rollout = cluster.memory.keyed(AppRollout, APP)
     sealer, now = cluster.manager.operations.sealer, cluster.manager.clock.now()
     await cluster.manager.write(*recording_failure(cluster.memory, sealer, rollout, now))
     assert failures(cluster)[2].services

@@ -39,6 +39,7 @@ from shoal.model.api.reboots import (
 )
 from shoal.model.api.routes import docker_routes as docker
 from shoal.model.api.routes import git_routes as git
+from shoal.model.api.routes import history_routes
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.routes.route import Route
 from shoal.model.api.volume_backups import (
@@ -119,7 +120,7 @@ ANY_COMMAND = {
     api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release="0.5.0"),
     api.APP_INSPECT: SHOP,
     api.APP_LIST: [SHOP],
-    api.APP_HISTORY: [],
+    history_routes.APP_HISTORY: [],
     api.CANARY_LIST: [],
     api.SETTINGS_LIST: {},
     api.SETTINGS_REVEAL: {},

@@ -1,0 +1,9 @@
+"""The routes of an app's history. `route.Route` explains the arguments."""
+
+from shoal.model.api.routes.route import VIEWER, Route
+
+# The history of an app
+APP_HISTORY = Route("GET", "/shoal/v1/apps/{app}/history", VIEWER, stream=True)
+"""List an app's versions, and why they have failed."""
+APP_JOBS = Route("GET", "/shoal/v1/apps/{app}/jobs", VIEWER)
+"""List an app's jobs with their runs; with `job`, only that one."""
