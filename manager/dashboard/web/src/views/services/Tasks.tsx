@@ -26,7 +26,9 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
     const subtitle = "This task no longer exists. Its node keeps the logs for a few days.";
     return (
       <Page title={`Task ${id}`} parents={parents} subtitle={complete && subtitle}>
-        {complete && <Logs task={id} empty="No lines were found: the task wrote none, or its log has expired." />}
+        {complete && (
+          <Logs task={id} empty="No lines were found: the task wrote none, or its log has expired." />
+        )}
       </Page>
     );
   }
