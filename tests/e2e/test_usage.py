@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster
+from shoal.common.linux.mountinfo import cgroup_mounts
+from tests.e2e.cluster import Cluster, pid_of
 from tests.e2e.limited_user import User
 from tests.polling import eventually
 
@@ -43,6 +44,7 @@ services:
     command: [sleep, "9999"]
     stop_grace_period: 0s
     volumes: ["posts:/posts"]
+    logging: {driver: json-file, options: {max-size: 10m}}
     deploy: {placement: {constraints: [node.hostname==w1]}}
 volumes: {posts: {}}
 """
@@ -122,6 +124,23 @@ def test_figures_agree_with_du_and_with_a_known_load(apps):
     assert load[1]["Cores"] < 0.01
     assert "shop_db  w1" in shoal(apps, "top", "shop").stdout
     assert "did you mean shop?" in shoal(apps, "df", "shpo", status=1).stderr
+
+
+@pytest.mark.release
+def test_memory_is_that_of_the_cgroup_without_its_inactive_file_cache(apps):
+    cgroups = Path(f"/proc/{pid_of(apps, 'w1', 'shop_db')}/cgroup").read_text()
+    paths = dict(line.split(":")[1:] for line in cgroups.splitlines())
+    is_v1 = "memory" in paths
+    mount = next(
+        mount
+        for mount in cgroup_mounts()
+        if ("memory" in mount.options.split(",") if is_v1 else mount.filesystem == "cgroup2")
+    )
+    cgroup = mount.mount_point / Path(paths["memory" if is_v1 else ""]).relative_to(mount.root)
+    shown = named(report(apps, "top")["Apps"])["shop"]["Memory"]
+    used = int((cgroup / ("memory.usage_in_bytes" if is_v1 else "memory.current")).read_text())
+    counters = dict(map(str.split, (cgroup / "memory.stat").read_text().splitlines()))
+    assert shown == pytest.approx(used - int(counters["inactive_file"]), abs=MB)
 
 
 @pytest.mark.release

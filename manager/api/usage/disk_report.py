@@ -136,8 +136,10 @@ def disk_report(
     backups = [backup for backup in _backups(view) if not apps or backup.app in apps]
     if not apps:
         steps += freeable.of_backups(view, backups)
+    rows = _largest_first(_app_rows(by_app, backups))
+    steps += freeable.of_logs(view, rows)
     return DiskReport(
-        apps=_largest_first(_app_rows(by_app, backups)),
+        apps=rows,
         nodes=_largest_first(nodes),
         volumes=tuple(sorted(volumes, key=lambda v: (-(v.size.bytes or 0), v.name, v.node))),
         backups=tuple(sorted(backups, key=lambda b: (-(b.size.bytes or 0), b.volume))),

@@ -5,13 +5,14 @@ from shlex import join
 
 from manager.state.view import View
 from shoal.model.api import usage
-from shoal.model.api.usage import BackupSize, Freeable, HostDisk, VolumeSize
+from shoal.model.api.usage import BackupSize, DiskRow, Freeable, HostDisk, VolumeSize
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.objects import Node
 
 _NAMED_IMAGES = 3
+_LARGE_LOGS = 100 * 10**6
 _KINDS = {
     usage.UNUSED: "unused",
     usage.OUTDATED: "outdated copy of",
@@ -43,6 +44,17 @@ def of_images(view: View, node: Node, host: HostDisk) -> Iterator[Freeable]:
             command=join(("shoal", "node", "prune", _reference(view, node))),
             loss=f"deletes images that no registry has: {names}" if names else "",
         )
+
+
+def of_logs(view: View, apps: Iterable[DiskRow]) -> Iterator[Freeable]:
+    for app in apps:
+        if (app.logs.bytes or 0) >= _LARGE_LOGS and view.services_of_app(app.name):
+            yield Freeable(
+                what=f"logs of {app.name}, within 7 days of a deploy with this in its services",
+                size=usage.UNKNOWN,
+                setting="logging: {driver: json-file, options: {max-size: 10m}}",
+                loss="deletes all but the last 10 MB of each container's log",
+            )
 
 
 def of_backups(view: View, backups: Sequence[BackupSize]) -> Iterator[Freeable]:

@@ -22,7 +22,6 @@ from shoal.model.formats.units import format_size
 _KINDS = ("VOLUMES", "IMAGES", "BUILDS", "CONTAINERS", "LOGS", "TOTAL")
 _LISTED = 10
 """The most volumes and commands to print for the whole cluster."""
-_LARGE_LOGS = 100 * 10**6
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,13 +51,6 @@ def _print(report: DiskReport, limit: int | None) -> None:
         print()
         _print_volumes(report.volumes, limit)
     _print_freeable(report.freeable, limit)
-    for app in report.apps:
-        if (app.logs.bytes or 0) >= _LARGE_LOGS and app.name != usage.NO_APP:
-            print(
-                f"\nTo keep fewer log lines of {printable(app.name)}, give its services"
-                " `logging: {options: {max-size: 10m}}` and deploy.\nOlder lines are then"
-                " deleted; those of the replaced tasks stay for up to 7 days."
-            )
     if report.backups:
         print("\nBackups are measured when they are checked, at most once a day.")
     if report.is_measuring:
@@ -86,7 +78,7 @@ def _print_freeable(steps: Sequence[Freeable], limit: int | None) -> None:
         loss = f" (LOSES DATA: {step.loss})" if step.loss else ""
         size = "unknown size" if step.size.bytes is None else _text(step.size)
         print(f"  {size}: {printable(step.what + loss)}")
-        print(f"      {printable(step.command)}")
+        print(f"      {printable(step.command or step.setting)}")
     _print_rest(len(steps) - len(steps[:limit]))
 
 

@@ -200,11 +200,15 @@ class BackupSize(FullJSON, frozen=True, kw_only=True):
 
 
 class Freeable(FullJSON, frozen=True, kw_only=True):
-    """Space that an admin's `command` frees. `loss` says which data it deletes for good."""
+    """Space that an admin's `command` frees, or else a `setting` of a Compose service.
+
+    `loss` says which data that deletes for good.
+    """
 
     what: str
     size: Size
-    command: str
+    command: str = ""
+    setting: str = ""
     loss: str = ""
 
 

@@ -10,7 +10,7 @@ from shoal.model.api import usage
 from shoal.model.api.charts import DISK, ChartQuery, Usage
 from shoal.model.api.routes.shoal_routes import HOST_CHARTS
 from shoal.model.api.routes.usage_routes import HOST_DISK
-from shoal.model.api.usage import Capacity, HostDisk, Size, VolumeSize, total_of
+from shoal.model.api.usage import Capacity, ContainerFiles, HostDisk, Size, VolumeSize, total_of
 from shoal.model.volumes.locations import OutdatedCopy, copy_name
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 from tests.unit.manager.api.replicated_cluster import ReplicatedCluster, mount, service
@@ -84,6 +84,16 @@ async def test_only_volumes_that_nothing_needs_get_a_command(tmp_path):
         ("shoal volume rm moved --node w1", True),
         ("shoal volume rm left --node w1", True),
     ]
+
+
+async def test_large_logs_get_a_setting_and_a_warning(tmp_path):
+    files = ContainerFiles(app="shop", written=Size(), log=Size(bytes=10**8))
+    disk = HostDisk(disk=Capacity(used=1, total=2), containers=(files,))
+    async with with_worker(tmp_path, {HOST_DISK: lambda _: disk}) as cluster:
+        await cluster.create(service(Labels={"com.docker.stack.namespace": "shop"}))
+        (step,) = (await cluster.client.get("/shoal/v1/usage/disk"))["Freeable"]
+    assert "max-size: 10m" in step["Setting"]
+    assert step["Loss"]
 
 
 @pytest.mark.parametrize("used", [0, 900])

@@ -54,6 +54,7 @@ export interface Freeable {
   What: string;
   Size: Size;
   Command: string;
+  Setting: string;
   Loss: string;
 }
 

@@ -96,10 +96,10 @@ export function Disk() {
 
 function Steps({ steps }: { steps: Freeable[] }) {
   return (
-    <Card title="Free space" about="An admin can run these commands. This page deletes nothing.">
+    <Card title="Free space" about="An admin can take these steps. This page deletes nothing.">
       <ul class="freeable">
-        {steps.map(({ What, Size, Command, Loss }) => (
-          <li key={Command}>
+        {steps.map(({ What, Size, Command, Setting, Loss }) => (
+          <li key={What}>
             <p>
               <strong>{Size.Bytes === null ? "Unknown size" : sizeText(Size)}:</strong> {What}
             </p>
@@ -108,7 +108,7 @@ function Steps({ steps }: { steps: Freeable[] }) {
                 <Badge tone="bad">loses data</Badge> {sentence(`it ${Loss}`)}
               </p>
             )}
-            <Copy text={Command} />
+            <Copy text={Command || Setting} />
           </li>
         ))}
       </ul>
