@@ -47,13 +47,17 @@ def of_images(view: View, node: Node, host: HostDisk) -> Iterator[Freeable]:
 
 
 def of_logs(view: View, apps: Iterable[DiskRow]) -> Iterator[Freeable]:
+    cluster = view.cluster()
+    loss = "deletes all but the last 10 MB of each container's log"
+    if cluster is not None and cluster.spec.task_defaults.log_driver is not None:
+        loss += ", and replaces the cluster's log driver"
     for app in apps:
         if (app.logs.bytes or 0) >= _LARGE_LOGS and view.services_of_app(app.name):
             yield Freeable(
                 what=f"logs of {app.name}, within 7 days of a deploy with this in its services",
                 size=usage.UNKNOWN,
                 setting="logging: {driver: json-file, options: {max-size: 10m}}",
-                loss="deletes all but the last 10 MB of each container's log",
+                loss=loss,
             )
 
 

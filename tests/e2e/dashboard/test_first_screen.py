@@ -80,12 +80,11 @@ def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
     phone.press("Menu")
     phone.press("Switch theme")
     expect(page.locator("html")).to_have_css("color-scheme", "light")
-    page.get_by_role("navigation", name="Main").get_by_text("More").click()
     links = page.get_by_role("navigation", name="Main").get_by_role("link")
     paths = links.evaluate_all("links => links.map((link) => link.hash.slice(1))")
     links.first.click()
     assert "/stacks" in paths
-    assert "/configs" in paths
+    assert "/configs" in paths  # "More" is open, because it has the services
     for path in (*paths, "/usage/disk"):
         check(path)
 
