@@ -16,7 +16,7 @@ from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
-from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure
+from shoal.model.api.apps.deploys import HistoryEntry
 from shoal.model.api.apps.history import JobRuns
 from shoal.model.api.routes.history_routes import APP_HISTORY, APP_JOBS
 from shoal.model.apps.names import service_key
@@ -141,7 +141,8 @@ def _first_reason(entry: HistoryEntry) -> str:
     if not failure.services:
         return failure.summary
     others = f" ({failure.summary})" if len(failure.services) > 1 else ""
-    return _reason(failure.services[0]) + others
+    first = failure.services[0]
+    return f"{first.service}: {first.message}{others}"
 
 
 def _print_failure(entry: HistoryEntry) -> None:
@@ -150,16 +151,13 @@ def _print_failure(entry: HistoryEntry) -> None:
         return
     print(f"\nVersion {entry.version}: {printable(entry.failure.summary)}")
     for service in entry.failure.services:
-        print(f"\n{printable(_reason(service))}")
+        place = f" on {service.node}" if service.node else ""
+        print()
+        print(printable(f"{service.service}{place}: {service.message}"))
         for line in service.log_lines:
             print(printable_lines(f"  | {line}").replace("\n", "\n  | "))
         if service.outcome:
             print(printable(service.outcome))
-
-
-def _reason(failure: ServiceFailure) -> str:
-    place = f" on {failure.node}" if failure.node else ""
-    return f"{failure.service}{place}: {failure.message}"
 
 
 def _print_versions(app: str, entries: Sequence[HistoryEntry]) -> None:
